@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -12,6 +12,9 @@ from tondo.app.errors import usage
 from tondo.app.terminal.output import Output, OutputOption, aligned, confirm, note, show_one
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption
+
+if TYPE_CHECKING:
+    from tondo.app.erasure.results import ErasurePlan, ErasureResult
 
 app = typer.Typer()
 
@@ -91,8 +94,11 @@ def erase(
         raise typer.Exit(1)
 
 
-def _scope_text(scope: dict[str, Any]) -> str:
-    lines = [f"{name}: {', '.join(scope[name]) or 'none'}" for name in ("projects", "tables")]
+def _scope_text(scope: ErasurePlan) -> str:
+    lines = [
+        f"projects: {', '.join(scope['projects']) or 'none'}",
+        f"tables: {', '.join(scope['tables']) or 'none'}",
+    ]
     if scope["predictionLogs"]:
         lines.append(f"prediction logs to search: {', '.join(scope['predictionLogs'])}")
     if scope["trainingSets"]:
@@ -113,7 +119,7 @@ def _key_values_text(views: list[str]) -> str:
     )
 
 
-def _erase_text(done: dict[str, Any]) -> str:
+def _erase_text(done: ErasureResult) -> str:
     proof = f"proof {done['erasure']} (tondo home, erasures/)"
     if done["nothingToDo"]:
         return f"nothing to do: no data about this entity was found; {proof}"
@@ -132,12 +138,12 @@ def _erase_text(done: dict[str, Any]) -> str:
         lines.append(f"backup {row['backup']}: {', '.join(filter(None, (rows, row['left'])))}")
     lines += [
         f"related: entity {name} shares a key column with it; if it is the same, erase it too"
-        for name in done["related"]
+        for name in done.get("related", ())
     ]
     lines += [
         f"other entities lack their online features until you run: tondo features materialize {v}"
         for v in done.get("materializeAgain", ())
     ]
-    lines += [f"remains: {remains}" for remains in done["remains"]]
+    lines += [f"remains: {remains}" for remains in done.get("remains", ())]
     lines += [f"outside: {outside}" for outside in done["outside"]]
     return "\n".join([*lines, f"{done['rows']:,} rows, events and cells erased; {proof}"])

@@ -63,11 +63,9 @@ class ErasedBackup(TypedDict):
     digest: NotRequired[str]
 
 
-class _State(TypedDict):
-    state: Literal["begun", "incomplete", "done"]
+class ErasureHeader(TypedDict):
+    """Who started an erasure, when, and for which entity."""
 
-
-class _Erasure(TypedDict):
     erasure: str
     entity: str
     key: str
@@ -77,13 +75,16 @@ class _Erasure(TypedDict):
 
 
 @final
-class UnfinishedErasure(_Erasure, _State):
+class UnfinishedErasure(ErasureHeader):
     """An erasure that is running or was interrupted; ``key`` is a salted hash."""
 
+    state: Literal["begun"]
 
-class ErasureFindings(_State):
+
+class ErasureFindings(TypedDict):
     """What an erasure removed, and what is ``left`` if it is not ``complete``."""
 
+    state: Literal["incomplete", "done"]
     complete: bool
     rows: int
     places: list[ErasedPlace]
@@ -95,18 +96,17 @@ class ErasureFindings(_State):
     outside: list[str]
     remains: NotRequired[list[str]]
     materializeAgain: NotRequired[list[str]]
-
-
-class ErasureProof(_Erasure, ErasureFindings):
-    """What an erasure removed and what is ``left``; ``key`` is a salted hash."""
-
     backups: NotRequired[list[ErasedBackup]]
+
+
+class ErasureProof(ErasureHeader, ErasureFindings):
+    """What an erasure removed and what is ``left``; ``key`` is a salted hash."""
 
 
 class ErasureResult(ErasureProof):
     """The proof of an erasure; ``nothingToDo`` is true if this run found no data."""
 
-    nothingToDo: bool
+    nothingToDo: NotRequired[bool]  # removed before the proof is stored
 
 
 ErasureRecord = ErasureProof | UnfinishedErasure

@@ -6,16 +6,16 @@ from functools import partial
 
 from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.erasure.results import ErasureRecord
 from tondo.app.erasure.service.proof import proofs, redacted
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import homes_in
 
 routes = Routes("Observations")
 
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN)
-def erasures(platform: Installed, who: Caller) -> list[Data]:
+def erasures(platform: Installed, who: Caller) -> list[ErasureRecord]:
     """The proofs of all erasures, the latest first."""
     home = homes_in(platform)
     may_see = partial(who.may, Role.VIEWER)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import Any
 
 from tondo.app.backup.service.rewriting import erase_in_backups, has_leftovers
 from tondo.app.cluster.service import up as lifecycle
 from tondo.app.cluster.service.starting import serve_all
+from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import failures_recorded, record_attempt
 from tondo.app.erasure.service.proof import write_proof
@@ -28,7 +28,7 @@ def erase(
     across_projects: bool = False,
     include: Collection[str] = (),
     exclude: Collection[str] = (),
-) -> dict[str, Any]:
+) -> ErasureResult:
     """Erases an entity; see ``erasure.job.erase``. If the platform runs, predictions continue."""
     with failures_recorded(platform, subject.entity.name):
         scope = scope_of(platform, library, subject, include, exclude)
@@ -36,9 +36,9 @@ def erase(
         return _erase(scope, report)
 
 
-def _erase(scope: Scope, report: Advance) -> dict[str, Any]:
+def _erase(scope: Scope, report: Advance) -> ErasureResult:
     platform = scope.platform
-    proofs: list[dict[str, Any]] = []
+    proofs: list[ErasureResult] = []
 
     def work(forget: Callable[[], None] | None = None) -> None:
         proofs.append(job.clean(scope, report, forget))
@@ -55,7 +55,7 @@ def _erase(scope: Scope, report: Advance) -> dict[str, Any]:
     if not backups:
         return proofs[0]
     nothing = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
-    proof = {**proofs[0], "backups": backups}
+    proof: ErasureResult = {**proofs[0], "backups": backups}
     if left := [f"backup {row['backup']} is not clean" for row in backups if has_leftovers(row)]:
         nothing = False
         if proof["complete"]:  # otherwise the audit log has this erasure as failed already

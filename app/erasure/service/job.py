@@ -6,13 +6,23 @@ import re
 import secrets
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from tondo.app.data.service.ingest import typed_value
+from tondo.app.erasure.results import (
+    CompletedKeySearch,
+    ErasedPlace,
+    ErasureFindings,
+    ErasureHeader,
+    ErasureProof,
+    ErasureRecord,
+    ErasureResult,
+    SkippedKeySearch,
+    UnfinishedErasure,
+)
 from tondo.app.erasure.service import places
 from tondo.app.erasure.service.audit import failures_recorded
 from tondo.app.erasure.service.former_homes import former_homes
@@ -35,7 +45,6 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.system.progress import Advance
 from tondo.features.values.naming import did_you_mean
 
-Data = dict[str, Any]
 _OUTSIDE = (
     "copies elsewhere, such as backups, exports and ingested files: unknown to Tondo",
     "disk blocks of removed files: not overwritten until the file system reuses them",
@@ -77,7 +86,7 @@ def erase(
     across_projects: bool = False,
     include: Collection[str] = (),
     exclude: Collection[str] = (),
-) -> Data:
+) -> ErasureResult:
     """Erases all data about an entity while the platform is down; returns the proof.
 
     Raises Conflict, before anything changes, if that affects several projects and
@@ -103,13 +112,15 @@ def begin(scope: Scope) -> None:
         notify_projects(scope, begun["erasure"])
 
 
-def finish(scope: Scope, proof: Data) -> None:
+def finish(scope: Scope, proof: ErasureResult) -> None:
     """Notifies the projects of a repeated erasure that found new data."""
     if not proof["nothingToDo"]:
         notify_projects(scope, proof["erasure"])
 
 
-def clean(scope: Scope, advance: Advance, forget: Callable[[], None] | None = None) -> Data:
+def clean(
+    scope: Scope, advance: Advance, forget: Callable[[], None] | None = None
+) -> ErasureResult:
     """Cleans all places in a scope, writes the proof and returns it.
 
     ``complete`` is False in the proof if data remains that could not be cleaned, or that may be
@@ -120,7 +131,8 @@ def clean(scope: Scope, advance: Advance, forget: Callable[[], None] | None = No
     known, begun = _proofs(scope)
     entry = PLATFORM, begun["erasure"], "erase", scope.subject.entity.name
     with on_record(scope.platform, *entry, is_sensitive=True) as attempt:
-        proof = begun | _erased(scope, advance, forget)
+        header: ErasureHeader = begun
+        proof: ErasureProof = {**header, **_erased(scope, advance, forget)}
         is_nothing = not proof["rows"] and proof["complete"]
         if known is not None and known["state"] == "done" and is_nothing:
             return {**known, "nothingToDo": True}
@@ -130,7 +142,7 @@ def clean(scope: Scope, advance: Advance, forget: Callable[[], None] | None = No
     return {**proof, "nothingToDo": is_nothing}
 
 
-def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -> Data:
+def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -> ErasureFindings:
     """Cleans all places, looks again, and returns the findings for the proof."""
     first, before = _cleaned(scope, advance)
     if forget is not None:
@@ -164,7 +176,7 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         "state": "incomplete" if left else "done",
         "complete": not left,
         "rows": sum(place.rows for place in first),
-        "places": [asdict(place) for place in first],
+        "places": [_place_data(place) for place in first],
         "lookedAgain": {"places": len(again), "rows": sum(place.rows for place in again)},
         "searched": searched,
         "left": left,
@@ -173,6 +185,18 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         "outside": list(_OUTSIDE),
         "remains": [*places.remains(scope), *erased_copies],
         "materializeAgain": places.views_to_materialize(first),
+    }
+
+
+def _place_data(place: Place) -> ErasedPlace:
+    return {
+        "kind": place.kind,
+        "name": place.name,
+        "how": place.how,
+        "looked": place.looked,
+        "rows": place.rows,
+        "bytes": place.bytes,
+        "projects": place.projects,
     }
 
 
@@ -219,7 +243,9 @@ def _undecided_text(place: str) -> str:
     )
 
 
-def _searched(scope: Scope, advance: Advance, named: Collection[Path]) -> tuple[Data, list[str]]:
+def _searched(
+    scope: Scope, advance: Advance, named: Collection[Path]
+) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
     """A search of the home for the key, and what remains beside the ``named`` files."""
     needles = Needles.of(scope.subject.values, scope.subject.key)
     if not needles:
@@ -244,19 +270,22 @@ def _searched(scope: Scope, advance: Advance, named: Collection[Path]) -> tuple[
     return {"done": True, "files": done.files, "bytes": done.bytes, "found": found}, left
 
 
-def _proofs(scope: Scope) -> tuple[Data | None, Data]:
+def _proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
     """The latest proof about the key, and the one to continue: that one, or a new one."""
     folder = scope.platform.home.erasures
     hashed = key_hash(folder, scope.subject)
     known = proof_of(folder, hashed)
     is_open = known is not None and known["state"] != "done"
     begun = (
-        known if known is not None and is_open else _begun(scope.platform, scope.subject, hashed)
+        known.copy()
+        if known is not None and is_open
+        else _begun(scope.platform, scope.subject, hashed)
     )
-    return known, begun | {"projects": [project for project in scope.projects if project]}
+    begun["projects"] = [project for project in scope.projects if project]
+    return known, begun
 
 
-def _begun(platform: Platform, subject: Subject, hashed: str) -> Data:
+def _begun(platform: Platform, subject: Subject, hashed: str) -> UnfinishedErasure:
     now = platform.clock.now()
     moment = datetime.fromtimestamp(now / 1e6, UTC)
     return {

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import orjson
 
 from tondo.app.access.keys import write_private
+from tondo.app.erasure.results import ErasureRecord
 from tondo.features.definitions.subject import Subject
 
-Data = dict[str, Any]
 _SALT_BYTES = 32
 
 
@@ -27,35 +26,41 @@ def key_hash(folder: Path, subject: Subject) -> str:
     return f"scrypt:{hashlib.scrypt(text, salt=salt, n=2**14, r=8, p=1, dklen=32).hex()}"
 
 
-def proofs(folder: Path) -> Iterator[Data]:
+def proofs(folder: Path) -> Iterator[ErasureRecord]:
     """All proofs, oldest first."""
     yield from (orjson.loads(path.read_bytes()) for path in sorted(folder.glob("*.json")))
 
 
-def proof_of(folder: Path, hashed: str) -> Data | None:
+def proof_of(folder: Path, hashed: str) -> ErasureRecord | None:
     """The newest proof about this key, finished or not."""
     matching = [proof for proof in proofs(folder) if proof["key"] == hashed]
     return matching[-1] if matching else None
 
 
-def write_proof(folder: Path, proof: Mapping[str, Any]) -> Path:
+def write_proof(folder: Path, proof: ErasureRecord) -> Path:
     """Writes a proof that only the owner can read; it replaces an earlier one with the same id."""
     path = folder / f"{proof['erasure']}.json"
     write_private(path, orjson.dumps(proof, option=orjson.OPT_INDENT_2).decode())
     return path
 
 
-def redacted(proof: Data, may_see: Callable[[str], bool]) -> Data:
+def redacted(proof: ErasureRecord, may_see: Callable[[str], bool]) -> ErasureRecord:
     """A proof for somebody who may not see every project: without the names of others' places."""
+    proof = proof.copy()
+    proof["projects"] = list(filter(may_see, proof.get("projects", ())))
     if "places" not in proof:
-        return proof | {"projects": list(filter(may_see, proof.get("projects", ())))}
+        return proof
     # Earlier releases did not record whose a place is.
     places = [p for p in proof["places"] if "projects" in p and all(map(may_see, p["projects"]))]
     left = [f"{len(proof['left'])} findings; ask an operator for the details"]
-    return {name: value for name, value in proof.items() if name != "backups"} | {
-        "projects": list(filter(may_see, proof.get("projects", ()))),
+    proof.pop("backups", None)
+    return {
+        **proof,
         "places": places,
         "rows": sum(place["rows"] for place in places),
         "left": left if proof["left"] else [],
-        **{name: [] for name in ("undecided", "related", "remains", "materializeAgain")},
+        "undecided": [],
+        "related": [],
+        "remains": [],
+        "materializeAgain": [],
     }

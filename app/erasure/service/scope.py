@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
-from typing import Any
 
 from tondo.app.data.service.served_log import plans_behind
+from tondo.app.erasure.results import ErasurePlan
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.audit import record_attempt
 from tondo.app.erasure.service.copies import Copies, Copy
@@ -115,7 +115,7 @@ class Scope:
         names = ", ".join(project or _NO_PROJECT for project in self.projects)
         return f"project{'s' * (len(self.projects) > 1)} {names}"
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> ErasurePlan:
         """What the definitions say about the scope, without reading any rows."""
         lineage, sets = self.lineage, self.platform.home.training_sets
         tables = {name: lineage.table(name) for name in lineage.tables}

@@ -12,8 +12,11 @@ from hypothesis import strategies as st
 from tests.conftest import Tondo
 from tests.support.app.erasure_teams import apply, ingest, source, view
 from tests.support.app.erasure_world import KEY, NOON, held
+from tests.support.result_types import mismatches
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.catalog.run_status import FAILED, run_status
+from tondo.app.erasure.results import ErasureResult
+from tondo.app.erasure.service.proof import write_proof
 from tondo.app.failures import failure_of
 from tondo.app.installation.audit_log.record import recorded_changes
 from tondo.app.installation.compose import Platform, open_platform
@@ -112,3 +115,19 @@ def test_restore_asks_for_an_erasure_again_unless_it_cleaned_that_backup(
     lost = tondo("restore", tmp_path / folder, "-o", "json").data
     assert ("erasure" in [row["what"] for row in lost]) == is_undone
     assert bool(held(platform.home.root, KEY)) == is_undone
+
+
+def test_cleaning_only_a_backup_works_with_a_proof_of_an_earlier_release(
+    platform: Platform, tondo: Tondo, tmp_path: Path
+) -> None:
+    """Such a proof has neither ``related`` nor ``remains``."""
+    ingest(TAPS, tmp_path)
+    assert tondo("backup", tmp_path / "backups").code == 0
+    unmounted = (tmp_path / "backups").rename(tmp_path / "unmounted")
+    proof = tondo(*ERASE).data
+    assert mismatches(ErasureResult, proof) == []
+    del proof["related"], proof["remains"], proof["nothingToDo"]
+    write_proof(platform.home.erasures, proof)
+    unmounted.rename(tmp_path / "backups")
+    ran = tondo(*ERASE, "-o", "table")
+    assert (ran.code, "rows erased" in ran.out) == (0, True), ran.err
