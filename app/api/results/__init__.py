@@ -1,0 +1,1 @@
+"""Results of the routes that belong to no subject."""

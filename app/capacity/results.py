@@ -1,0 +1,87 @@
+"""The result of ``tondo capacity``. A ``monthly`` cost is null if a price is unknown."""
+
+from typing_extensions import TypedDict
+
+
+class CapacityLoad(TypedDict):
+    """The peak load that was planned for; ``hit_rate`` is null unless the user set it."""
+
+    predictions_per_s: float
+    features: int
+    views: int
+    entities: int
+    exponent: float
+    hit_rate: float | None
+    models: int
+    model_bytes: int
+    log_rate: float
+    events_per_s: float
+    event_bytes: float
+    retention_days: float
+    availability: float
+    node_availability: float
+
+
+class CapacityReplicas(TypedDict):
+    """The number of replicas, and the CPU time of a prediction in microseconds."""
+
+    number: int
+    cpu_us: float
+
+
+class CapacityReads(TypedDict):
+    """How feature reads are spread over the caches and the online store."""
+
+    replica_cache_hit_rate: float
+    redis_per_s: int
+    cassandra_per_s: int
+
+
+class CapacityNodes(TypedDict):
+    """The nodes of one kind. ``number`` includes spares; ``cpus`` and ``bytes`` are totals."""
+
+    kind: str
+    number: int
+    spare: int
+    cpus: float
+    bytes: float
+    decided_by: str
+    monthly: float | None
+
+
+class CapacityStorage(TypedDict):
+    """The size of events and logged predictions at the end of the retention period."""
+
+    bytes: int
+    monthly: float | None
+
+
+class CapacityLimit(TypedDict):
+    """A bottleneck, which is saturated at a ``load`` of 1; ``then`` says what to do about it."""
+
+    part: str
+    load: float
+    why: str
+    then: str
+
+
+class CapacityMeasurement(TypedDict):
+    """A benchmark result that the plan is based on."""
+
+    name: str
+    value: float
+    source: str
+
+
+class CapacityPlan(TypedDict):
+    """The nodes, storage and costs for a load, and its limits, the tightest first."""
+
+    load: CapacityLoad
+    replicas: CapacityReplicas
+    reads: CapacityReads
+    nodes: list[CapacityNodes]
+    storage: CapacityStorage
+    monthly: float | None
+    currency: str
+    limits: list[CapacityLimit]
+    measured: list[CapacityMeasurement]

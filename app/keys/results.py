@@ -1,0 +1,36 @@
+"""Results of the operations on API keys. Times are RFC 3339 in UTC."""
+
+from typing import NotRequired
+
+from typing_extensions import TypedDict
+
+
+class ListedApiKey(TypedDict):
+    """An active API key, without its secret.
+
+    ``project`` is the project whose owners manage the key, and ``only`` has the patterns that
+    limit it. Its ``role`` applies in ``projects``, or everywhere if that is absent.
+    """
+
+    name: str
+    sha256: str
+    project: NotRequired[str]
+    createdAt: str
+    only: NotRequired[list[str]]
+    role: NotRequired[str]
+    projects: NotRequired[list[str]]
+    expiresAt: NotRequired[str]
+
+
+class CreatedApiKey(TypedDict):
+    """A new API key. Its secret, ``key``, cannot be retrieved later."""
+
+    name: str
+    key: str
+    remarks: NotRequired[list[str]]
+
+
+class RevokedApiKey(TypedDict):
+    """The name of the API key that was revoked."""
+
+    revoked: str

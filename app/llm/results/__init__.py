@@ -1,0 +1,1 @@
+"""Results of the operations and commands for the GenAI Gateway."""

@@ -1,0 +1,103 @@
+"""Results about stored prompts and their evaluations."""
+
+from typing import Any, NotRequired
+
+from pydantic import ConfigDict, with_config
+from typing_extensions import TypedDict
+
+
+class ListedPrompt(TypedDict):
+    """A prompt's newest version; ``score`` is null until it has been evaluated."""
+
+    name: str
+    version: int
+    model: str
+    variables: list[str]
+    score: float | None
+    labels: dict[str, int]
+
+
+@with_config(ConfigDict(extra="allow"))
+class PromptMessage(TypedDict):
+    """A message of a prompt, which refers to variables as ``{{name}}``."""
+
+    role: str
+    content: str
+
+
+class PromptVariable(TypedDict, total=False):
+    """A variable as its author declared it; ``longest`` is a limit in characters."""
+
+    type: str | None
+    default: Any
+    feature: str | None
+    longest: int | str | None
+
+
+class PromptFeatureLookup(TypedDict, total=False):
+    """A prompt's feature service, and the variables that are its keys and request fields."""
+
+    service: str
+    entities: list[str]
+    request: list[str] | None
+
+
+class PromptContent(TypedDict):
+    """A prompt as its author wrote it."""
+
+    model: str
+    messages: list[PromptMessage]
+    variables: NotRequired[dict[str, PromptVariable] | None]
+    settings: NotRequired[dict[str, Any] | None]
+    features: NotRequired[PromptFeatureLookup | None]
+
+
+class PromptVersion(PromptContent):
+    """One version of a prompt; ``digest`` is a SHA-256 of everything that affects requests."""
+
+    name: str
+    version: int
+    digest: str
+
+
+class StoredPrompt(TypedDict):
+    """The version that has the submitted content, as ``NAME@VERSION``."""
+
+    stored: str
+
+
+class PromotedPrompt(TypedDict):
+    """The version that now has the label, as ``NAME@VERSION``."""
+
+    promoted: str
+    label: str
+
+
+class PromptCaseResult(TypedDict):
+    """The answer to one evaluation case, with a score from 0 to 1."""
+
+    variables: dict[str, Any]
+    expected: Any
+    answer: str
+    score: float
+    reason: str
+    failed: bool
+
+
+class PromptEvaluation(TypedDict):
+    """The mean score of a version, with its 95% confidence interval from ``low`` to ``high``.
+
+    ``against``, ``difference`` and ``verdict`` are null if there is no run to compare with.
+    """
+
+    version: str
+    score: float
+    low: float
+    high: float
+    failed: int
+    cases: int
+    model: str
+    against: str | None
+    difference: float | None
+    verdict: str | None
+    answers: list[PromptCaseResult]
