@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, length_text
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, Result, has_notes
+from tondo.app.client.results import Listing, as_result, has_notes
 from tondo.app.terminal.output import note
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.keys import operations
+    from tondo.app.keys.results import ListedApiKey
 else:
     operations = lazy_module("tondo.app.keys.operations")
 
@@ -20,7 +21,7 @@ else:
 class KeyMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for API keys."""
 
-    def keys(self) -> Listing[dict[str, Any]]:
+    def keys(self) -> Listing[ListedApiKey]:
         """The active API keys, without their texts."""
         return Listing(self._do(operations.list_keys))
 
@@ -34,11 +35,17 @@ class KeyMethods(Calls):
         length: Length | None = None,
     ) -> str:
         """Makes an API key, valid for a time such as ``90d``; its text is shown only once."""
-        about = {"role": role, "projects": [*projects], "only": [*only], "for": length_text(length)}
-        created = Result(self._do(operations.create_key, request={"name": name, **about}))
+        request = {
+            "name": name,
+            "role": role,
+            "projects": [*projects],
+            "only": [*only],
+            "for": length_text(length),
+        }
+        created = as_result(self._do(operations.create_key, request=request))
         for remark in created.get("remarks", ()) if has_notes.get() else ():
             note(f"warning: {remark}")  # the command gets only the key
-        return str(created["key"])
+        return created["key"]
 
     def revoke_key(self, name: str) -> None:
         """Revokes an API key, which takes effect within a second."""

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.access.roles import ROLES
 from tondo.app.client.session import here
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, brief, note, say, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, brief, note, say, show_list
+
+if TYPE_CHECKING:
+    from tondo.app.keys.results import ListedApiKey
 
 app = typer.Typer(help="Create, list and revoke API keys.", no_args_is_help=True)
 
@@ -48,7 +51,7 @@ def create(
 @app.command("list")
 def list_keys(output: OutputOption = Output.table) -> None:
     """List the active API keys."""
-    columns = {
+    columns: Columns[ListedApiKey] = {
         "NAME": lambda row: row["name"],
         "CREATED": lambda row: brief(row["createdAt"]),
         "ONLY": lambda row: row.get("only"),

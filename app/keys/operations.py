@@ -8,12 +8,12 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.installation.compose import Platform
+from tondo.app.keys.results import CreatedApiKey, ListedApiKey, RevokedApiKey
 from tondo.app.keys.service import owners
 from tondo.app.keys.service.api_keys import active_keys
 from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import SLASH
 from tondo.app.times import read_duration
 from tondo.features.values.naming import did_you_mean
@@ -33,7 +33,7 @@ class NewKey(BaseModel):
 
 
 @operation("GET", "/keys", Role.OWNER, Scope.CHOSEN)
-def list_keys(platform: Platform, who: Identity) -> list[Data]:
+def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
     """The active API keys, without their texts. Owners get the keys of their projects."""
     keys = active_keys(platform)
     if who.may(Role.OPERATOR, EVERYWHERE):
@@ -47,7 +47,7 @@ def list_keys(platform: Platform, who: Identity) -> list[Data]:
 
 
 @operation("POST", "/keys", Role.OWNER, Scope.CHOSEN)
-def create_key(platform: Platform, who: Identity, request: NewKey) -> Data:
+def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApiKey:
     """Makes an API key; its text is shown only once.
 
     An owner's key belongs to their project, and reaches nothing outside it.
@@ -61,7 +61,10 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> Data:
         only, projects = (only, [project]) if role else (only or [*owners.EVERYTHING], [])
     remarks = _unknown_projects(platform, who, {*projects, project} - {""})
     key = make_key(platform, name, only, length, role, projects)
-    return {"name": request.name, "key": key, **({"remarks": remarks} if remarks else {})}
+    created: CreatedApiKey = {"name": request.name, "key": key}
+    if remarks:
+        created["remarks"] = remarks
+    return created
 
 
 def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
@@ -77,7 +80,7 @@ def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> 
 
 
 @operation("DELETE", "/keys/{key}", Role.OWNER, Scope.CHOSEN)
-def revoke_key(platform: Platform, who: Identity, key: str) -> Data:
+def revoke_key(platform: Platform, who: Identity, key: str) -> RevokedApiKey:
     """Revokes an API key. Owners can revoke the keys of their projects."""
     key = key.replace(SLASH, "/")
     revoke(platform, owners.stored_name(who, key))

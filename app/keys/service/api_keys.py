@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
+from tondo.app.access.keys import Key
 from tondo.app.control.service import KEY
 from tondo.app.installation.audit_log.record import on_record
 from tondo.app.installation.compose import Platform
+from tondo.app.keys.results import ListedApiKey
 from tondo.app.times import written
 from tondo.serving.web.project_keys import written_patterns
 
@@ -26,21 +27,29 @@ def create_key(
         return platform.keys().create(name, only, length, role, projects)
 
 
-def active_keys(platform: Platform) -> list[dict[str, Any]]:
+def active_keys(platform: Platform) -> list[ListedApiKey]:
     """The active keys, without their text; a field that says nothing is left out."""
-    return [
-        {
-            "name": key.name,
-            "sha256": key.sha256,
-            **({"project": key.project} if key.project else {}),
-            "createdAt": written(key.created_at),
-            **({"only": list(written_patterns(key.only))} if key.only else {}),
-            **({"role": key.role} if key.role else {}),
-            **({"projects": list(key.projects)} if key.projects else {}),
-            **({"expiresAt": written(key.expires_at)} if key.expires_at else {}),
-        }
-        for key in platform.keys().list()
-    ]
+    return [_listed(key) for key in platform.keys().list()]
+
+
+def _listed(key: Key) -> ListedApiKey:
+    row: ListedApiKey = {
+        "name": key.name,
+        "sha256": key.sha256,
+        "project": key.project,
+        "createdAt": written(key.created_at),
+    }
+    if not key.project:
+        del row["project"]
+    if key.only:
+        row["only"] = list(written_patterns(key.only))
+    if key.role:
+        row["role"] = key.role
+    if key.projects:
+        row["projects"] = list(key.projects)
+    if key.expires_at:
+        row["expiresAt"] = written(key.expires_at)
+    return row
 
 
 def revoke_key(platform: Platform, name: str) -> None:
