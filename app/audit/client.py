@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, since_text
 from tondo.app.client.calls import Calls
@@ -12,6 +12,7 @@ from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.audit import operations
+    from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 else:
     operations = lazy_module("tondo.app.audit.operations")
 
@@ -21,13 +22,13 @@ class AuditMethods(Calls):
 
     def audit(
         self, of: str = "", actor: str = "", since: datetime | Length = ""
-    ) -> Listing[dict[str, Any]]:
+    ) -> Listing[AuditLogEntry]:
         """Who changed which resource or model version; ``since`` is a time, or ``7d`` for a week.
 
         ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
         """
         return Listing(self._do(operations.audit, of=of, actor=actor, since=since_text(since)))
 
-    def verify_audit(self) -> Listing[dict[str, Any]]:
+    def verify_audit(self) -> Listing[AuditLogVerification]:
         """Checks every audit log; ``problem`` is empty if one is intact."""
         return Listing(self._do(operations.verify_audit))

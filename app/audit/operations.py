@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 from tondo.app.audit.service.log import changes as decisions
 from tondo.app.audit.service.log import verify
 from tondo.app.audit.service.visibility import visible_entries
@@ -11,14 +12,13 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.keys.service import owners
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data
 from tondo.genai_gateway.records import audit as gateway_audit
 
 
 @operation("GET", "/audit", Role.VIEWER, Scope.CHOSEN)
 def audit(
     platform: Platform, who: Identity, of: str = "", actor: str = "", since: str = ""
-) -> list[Data]:
+) -> list[AuditLogEntry]:
     """Who changed which resource or model version, oldest first.
 
     Members get the entries about their projects.
@@ -31,17 +31,23 @@ def audit(
 
 
 @operation("GET", "/audit/verification", Role.OPERATOR)
-def verify_audit(platform: Platform) -> list[Data]:
+def verify_audit(platform: Platform) -> list[AuditLogVerification]:
     """Whether anybody altered the record of changes."""
     return _audit_logs(platform)
 
 
-def _audit_logs(platform: Platform) -> list[Data]:
+def _audit_logs(platform: Platform) -> list[AuditLogVerification]:
     """The state of every audit log of an installation."""
     rows = verify(platform)
     for path in sorted(LlmHome.of(platform).audit.glob("*.jsonl")):
         verdict = gateway_audit.verify_audit(path)
         problem = "" if verdict.whole else f"the audit log was changed at line {verdict.broken_at}"
-        about = {"log": f"llm/{path.name}", "entries": verdict.records, "since": None}
-        rows.append({**about, "problem": problem})
+        rows.append(
+            {
+                "log": f"llm/{path.name}",
+                "entries": verdict.records,
+                "since": None,
+                "problem": problem,
+            }
+        )
     return rows

@@ -11,12 +11,13 @@ from fastapi.concurrency import run_in_threadpool
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.audit.results import ChangeFeedPage, WatchedChange
 from tondo.app.audit.service.log import START, changes_since
 from tondo.app.installation.audit_log.entries import ACCESS, REFUSED
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data, visible
+from tondo.app.operations.permissions import visible
 from tondo.app.operations.subjects import homes_in
 
 routes = Routes("Administration")
@@ -30,7 +31,7 @@ async def changes(
     since: Annotated[str, Query(description="A token, `start` or `now`.")] = START,
     limit: Annotated[int, Query(ge=1, le=10_000)] = 1_000,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for a change.")] = 0,
-) -> Data:
+) -> ChangeFeedPage:
     """The changes after a token, and the token to continue from."""
     over = monotonic() + wait
     while True:
@@ -41,7 +42,7 @@ async def changes(
         await asyncio.sleep(_POLL_S)
 
 
-def _changes(platform: Platform, who: Identity, since: str, limit: int) -> Data:
+def _changes(platform: Platform, who: Identity, since: str, limit: int) -> ChangeFeedPage:
     """The changes that the caller may see; those of what is gone are for viewers of everything."""
     found = changes_since(platform, since, limit)
     if not who.may(Role.OPERATOR, EVERYWHERE):
@@ -53,6 +54,6 @@ def _changes(platform: Platform, who: Identity, since: str, limit: int) -> Data:
     return {**found, "changes": [as_seen_by(who, row) for row in rows]}
 
 
-def _is_refusal(row: Data) -> bool:
+def _is_refusal(row: WatchedChange) -> bool:
     """Whether a row is about a request that was turned away, which may name any project."""
-    return bool(row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS}/"))
+    return row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS}/")

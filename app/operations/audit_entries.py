@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
+from copy import copy
+from typing import Any, TypeVar
 
 from pydantic import BaseModel
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.audit.results import AuditLogEntry
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.names import STORED
 from tondo.app.catalog.run_status import CANCELLED
@@ -16,8 +18,9 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.audit_log.entries import DONE, DRY_RUN, FAILED, UNSUCCESSFUL
 from tondo.app.installation.audit_log.record import PLATFORM
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.permissions import Data, without_names
+from tondo.app.operations.permissions import without_names
 
+Entry = TypeVar("Entry", bound=AuditLogEntry)
 _KINDS = {
     "deployment": "Deployment",
     "experiment": "Experiment",
@@ -85,11 +88,13 @@ def outcome_in(operation: str, body: BaseModel | None, result: Any) -> tuple[str
     return DONE, ""
 
 
-def as_seen_by(who: Identity, row: Data) -> Data:
+def as_seen_by(who: Identity, row: Entry) -> Entry:
     """A row of the audit log without error texts that may name projects hidden from the caller."""
     if row["outcome"] not in UNSUCCESSFUL or who.may(Role.VIEWER, EVERYWHERE):
         return row
-    return {**row, "reason": without_names(row["reason"]) if row["actor"] == who.name else ""}
+    redacted = copy(row)
+    redacted["reason"] = without_names(row["reason"]) if row["actor"] == who.name else ""
+    return redacted
 
 
 def _short(value: Any) -> str:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import DamagedData, usage
-from tondo.app.terminal.output import Output, OutputOption, brief, fields, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, brief, show_list
+
+if TYPE_CHECKING:
+    from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 
 app = typer.Typer(help="Show who changed what, and check the record.", invoke_without_command=True)
 
@@ -35,19 +37,21 @@ def changes(
         return
     with usage():
         rows = here().audit(of, actor, since)
-    columns = {
+    columns: Columns[AuditLogEntry] = {
         "TIME": lambda row: brief(row["at"]),
         "WHO": lambda row: row["actor"] or "-",
         "ACTION": action_in,
         "OUTCOME": lambda row: row.get("outcome", "unknown"),
-        **fields("subject", "what", "reason"),
+        "SUBJECT": lambda row: row["subject"],
+        "WHAT": lambda row: row["what"],
+        "REASON": lambda row: row["reason"],
     }
     show_list(rows, columns, output, none="There are no such changes.")
 
 
-def action_in(row: Mapping[str, Any]) -> str:
+def action_in(row: AuditLogEntry) -> str:
     """The action of a row, without the word that its outcome repeats."""
-    action: str = row["action"]
+    action = row["action"]
     return action.removesuffix(" failed") if "outcome" in row else action
 
 
@@ -55,7 +59,7 @@ def action_in(row: Mapping[str, Any]) -> str:
 def verify(output: OutputOption = Output.table) -> None:
     """Check the audit logs of resources, models and the GenAI Gateway for tampering."""
     rows = here().verify_audit()
-    columns = {
+    columns: Columns[AuditLogVerification] = {
         "LOG": lambda row: row["log"],
         "ENTRIES": lambda row: row["entries"],
         "PROTECTED SINCE": lambda row: row["since"] or "the beginning",

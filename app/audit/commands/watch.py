@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import orjson
 import typer
@@ -13,6 +12,9 @@ from tondo.app.audit.commands.audit import action_in
 from tondo.app.client.session import here
 from tondo.app.errors import usage
 from tondo.app.terminal.output import Output, OutputOption, as_yaml, brief, say
+
+if TYPE_CHECKING:
+    from tondo.app.audit.results import WatchedChange
 
 
 def watch(
@@ -33,7 +35,7 @@ def watch(
             say(_line(change, output))
 
 
-def _line(change: Mapping[str, Any], output: Output) -> str:
+def _line(change: WatchedChange, output: Output) -> str:
     if output is Output.json:
         return orjson.dumps(change).decode()
     if output is Output.yaml:

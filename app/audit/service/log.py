@@ -10,8 +10,15 @@ from dataclasses import dataclass
 from heapq import merge
 from itertools import islice, takewhile
 from operator import itemgetter
-from typing import Any, cast
+from typing import cast
 
+from tondo.app.audit.results import (
+    AuditLogEntry,
+    AuditLogVerification,
+    ChangeFeedPage,
+    ProjectAuditEntry,
+    WatchedChange,
+)
 from tondo.app.audit.service.record_marks import MARK, lost_records
 from tondo.app.audit.service.rows import (
     joined,
@@ -39,7 +46,6 @@ from tondo.app.times import read_length, read_moment, written
 from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
 
-Data = dict[str, Any]
 START, NOW = "start", "now"
 """The tokens of the first change ever recorded, and of the next one."""
 _SEEN = r"(\d{1,18})\.(\d{1,18})"
@@ -55,7 +61,9 @@ _HASH_DIGITS = 12
 Read = Callable[..., Sequence[Event | AuditEntry]]
 
 
-def changes(platform: Platform, of: str = "", actor: str = "", since: str = "") -> list[Data]:
+def changes(
+    platform: Platform, of: str = "", actor: str = "", since: str = ""
+) -> list[AuditLogEntry]:
     """What people changed or tried to change, each with its ``outcome``, oldest first.
 
     ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``;
@@ -107,25 +115,29 @@ def is_decided(event: Event) -> bool:
     return event.action not in (PHASE, SEAL, MARK) and not goes_on
 
 
-def verify(platform: Platform) -> list[Data]:
+def verify(platform: Platform) -> list[AuditLogVerification]:
     """Checks the records of the catalog and the model registry.
 
     ``problem`` names the first entry that was changed, removed or added; it is empty if there is
     none. ``since`` is the time since when changes would be noticed, None for always.
     """
-    rows = list[Data]()
+    rows = list[AuditLogVerification]()
     checks = {"catalog": _check_catalog, "models": _check_models}
     if platform.home.changes.exists():
         checks["other changes"] = _check_others
     for log, check in checks.items():
-        row: Data = {"log": log, "entries": None, "since": None, "problem": ""}
+        row: AuditLogVerification = {"log": log, "entries": None, "since": None, "problem": ""}
         try:
             row["entries"], row["since"] = check(platform)
         except DamagedData as error:
             row["problem"] = error.what
         rows.append(row)
-    gone = ({"log": name, "entries": None, "since": None} for name in lost_records(platform))
-    return [*rows, *({**row, "problem": "it is missing or truncated"} for row in gone)]
+    problem = "it is missing or truncated"
+    rows.extend(
+        {"log": name, "entries": None, "since": None, "problem": problem}
+        for name in lost_records(platform)
+    )
+    return rows
 
 
 def _check_catalog(platform: Platform) -> tuple[int, str | None]:
@@ -162,7 +174,7 @@ class _Seen:
         return f"{self.position}.{self.at}"
 
 
-def changes_since(platform: Platform, token: str = START, limit: int = 1_000) -> Data:
+def changes_since(platform: Platform, token: str = START, limit: int = 1_000) -> ChangeFeedPage:
     """The ``changes`` and attempts that have ended after a token, and the ``next`` token.
 
     The oldest come first, at most ``limit``. Each has a ``token``, after which the others follow.
@@ -188,7 +200,7 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         ((1, _Seen(e.position, e.at), *of_entry(e)) for e in entries),
         ((2, _line_seen(end, hashed), *of_change(change)) for end, hashed, change in lines),
     )
-    changes = []
+    changes: list[WatchedChange] = []
     for log, position, at, row in islice(merge(*logs, key=itemgetter(2)), limit):
         seen[log] = position
         if row["action"] not in (SEAL, MARK):
@@ -200,7 +212,9 @@ def _token(seen: Sequence[_Seen]) -> str:
     return "-".join(map(str, seen))
 
 
-def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> list[Data]:
+def latest(
+    platform: Platform, limit: int, is_shown: Callable[[ProjectAuditEntry], bool]
+) -> list[ProjectAuditEntry]:
     """The latest decisions of people and rules that are to be shown, the latest first.
 
     Each has the ``project`` that its resource was in, or "" if the record does not say.
@@ -223,7 +237,9 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
             starts = [events[0].at] if events and catalog.position() > look else []
             starts += [entries[0].at] if entries and audit.position() > look else []
             since = max(starts, default=0) if look <= _FURTHEST else 0
-            rows = ({"at": written(at), **r, "project": p} for at, r, p in changes if at >= since)
+            rows: Iterator[ProjectAuditEntry] = (
+                {"at": written(at), **r, "project": p} for at, r, p in changes if at >= since
+            )
             shown = list(islice(filter(is_shown, rows), limit))
             if len(shown) == limit or not since:
                 return shown
@@ -236,7 +252,7 @@ def _recent_changes(platform: Platform) -> Iterator[Change]:
     return (change for _, _, change in lines_after(platform, start.position))
 
 
-def follow(platform: Platform, token: str = NOW) -> Iterator[Data]:
+def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
     """Gives each change after a token, as soon as it happens; does not end."""
     while True:
         news = changes_since(platform, token)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from typing import Any
 
+from tondo.app.audit.results import AuditedAction
 from tondo.app.automation.service.feed import course_of
 from tondo.app.catalog import run_status
 from tondo.app.catalog.resources import Stored
@@ -25,7 +25,6 @@ from tondo.app.installation.audit_log.entries import (
 )
 from tondo.training.gallery import AuditEntry
 
-Data = dict[str, Any]
 _RUN_OUTCOMES = {
     **dict.fromkeys(run_status.OPEN, RUNNING),
     run_status.FAILED: FAILED,
@@ -35,7 +34,7 @@ _RULE_FAILED = "failed"
 _KEY = "Key"
 
 
-def of_event(event: Event, outcome: str = "") -> tuple[int, Data]:
+def of_event(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
     """The time (UTC µs) and row of a catalog event; ``outcome`` comes from later ones."""
     what = event.data.get("order", f"generation {event.generation}")
     if event.action == PHASE:
@@ -45,7 +44,7 @@ def of_event(event: Event, outcome: str = "") -> tuple[int, Data]:
     return event.at, _row(event.actor, event.action, subject, what, reason, outcome)
 
 
-def of_entry(entry: AuditEntry) -> tuple[int, Data]:
+def of_entry(entry: AuditEntry) -> tuple[int, AuditedAction]:
     """The time (UTC µs) and row of a change in the model registry."""
     data, subject = entry.data, entry.subject
     what = f"run {data['run']}" if data.get("run") else ""
@@ -72,7 +71,7 @@ def with_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[Audit
     return [corrected(entry) for entry in entries]
 
 
-def of_change(change: Change) -> tuple[int, Data]:
+def of_change(change: Change) -> tuple[int, AuditedAction]:
     """The time (UTC µs) and row of any other attempt."""
     change = _upgraded(change)
     subject = f"{change.kind}/{change.name}" if change.kind else change.name
@@ -146,6 +145,15 @@ def _outcome_of(event: Event) -> str:
     return NOT_RECORDED if event.kind == _KEY else DONE
 
 
-def _row(actor: str, action: str, subject: str, what: str, reason: str, outcome: str) -> Data:
-    row = {"actor": actor, "action": action, "subject": subject, "what": what, "reason": reason}
-    return {**row, "outcome": outcome, "count": 1}
+def _row(
+    actor: str, action: str, subject: str, what: str, reason: str, outcome: str
+) -> AuditedAction:
+    return {
+        "actor": actor,
+        "action": action,
+        "subject": subject,
+        "what": what,
+        "reason": reason,
+        "outcome": outcome,
+        "count": 1,
+    }

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.audit.results import AuditLogEntry
 from tondo.app.catalog.ownership import OwnershipHistory
 from tondo.app.control.service import KEY
 from tondo.app.installation.audit_log.record import MLFLOW
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.audit_entries import as_seen_by
-from tondo.app.operations.permissions import Data
 from tondo.app.runs.service.request import family_of
 from tondo.app.times import read_moment
 from tondo.serving.web.project_keys import project_of_key
@@ -21,7 +21,9 @@ _REQUEST = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
 """The subject of a refused request to the prediction service, with what it asked for."""
 
 
-def visible_entries(platform: Platform, who: Identity, entries: list[Data]) -> list[Data]:
+def visible_entries(
+    platform: Platform, who: Identity, entries: list[AuditLogEntry]
+) -> list[AuditLogEntry]:
     """The entries about what the caller's projects had at the time.
 
     Entries about a project's keys are for its owners. Operators get all entries.
@@ -34,7 +36,7 @@ def visible_entries(platform: Platform, who: Identity, entries: list[Data]) -> l
     keys = (key for key in platform.keys().list() if key.identity.name == who.name)
     exists_since = next((key.created_at for key in keys), 0)
 
-    def is_visible(entry: Data) -> bool:
+    def is_visible(entry: AuditLogEntry) -> bool:
         at, subject = read_moment(entry["at"]), entry["subject"]
         if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= exists_since:
             return True
