@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Annotated
+from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -12,10 +12,25 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
+from tondo.app.llm.results.gateway import (
+    CreatedLlmKey,
+    ListedLlmKey,
+    LlmAccount,
+    LlmCost,
+    LlmModel,
+    RevokedLlmKey,
+)
+from tondo.app.llm.results.prompts import (
+    ListedPrompt,
+    PromotedPrompt,
+    PromptContent,
+    PromptVersion,
+    StoredPrompt,
+)
 from tondo.app.llm.service import spending
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, of_caller, refuse_without
+from tondo.app.operations.permissions import of_caller, refuse_without
 from tondo.app.operations.subjects import SLASH
 from tondo.features.durations import DAY
 from tondo.genai_gateway.errors import GatewayError
@@ -54,7 +69,7 @@ class Promotion(BaseModel):
 
 
 @operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
-def list_models(platform: Platform) -> list[Data]:
+def list_models(platform: Platform) -> list[LlmModel]:
     """The gateway's models with their targets and policies."""
     from tondo.app.llm.service.assembly import describe, load_config
 
@@ -62,7 +77,7 @@ def list_models(platform: Platform) -> list[Data]:
 
 
 @operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN)
-def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[Data]:
+def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[LlmAccount]:
     """What each account with a limit has spent, or also ``unlimited`` ones, whose limit is null.
 
     Members get the accounts of their projects, and of their users and keys.
@@ -78,7 +93,7 @@ def costs(
     who: Identity,
     by: str = "project,model",
     days: Annotated[int, Field(ge=1)] = 30,
-) -> list[Data]:
+) -> list[LlmCost]:
     """Requests, tokens and cost of the last ``days``, by some of these, separated by commas.
 
     They are day, project, key, user, model, and served, which is the provider's model.
@@ -89,58 +104,78 @@ def costs(
 
 
 @operation("GET", "/llm/keys", Role.OWNER, Scope.CHOSEN)
-def list_llm_keys(platform: Platform, who: Identity) -> list[Data]:
+def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
     """The gateway's keys, without their texts. Owners get those of their projects."""
     entries = _keys(platform).entries()
     return [entry for entry in entries if who.may(Role.OWNER, entry.get("project", EVERYWHERE))]
 
 
 @operation("POST", "/llm/keys", Role.OPERATOR, noted="LlmKey")
-def create_llm_key(platform: Platform, request: NewLlmKey) -> Data:
+def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
     """Makes a key for the gateway; its text is shown only once."""
-    limits = request.model_dump(exclude={"name", "days"})
     expires = platform.clock.now() + request.days * DAY if request.days else 0
-    text = _keys(platform).create(request.name, **limits, expires_at=expires)
+    text = _keys(platform).create(
+        request.name,
+        project=request.project,
+        user=request.user,
+        models=request.models,
+        scopes=request.scopes,
+        usd_per_month=request.usd_per_month,
+        requests_per_minute=request.requests_per_minute,
+        tokens_per_minute=request.tokens_per_minute,
+        expires_at=expires,
+    )
     return {"name": request.name, "key": text}
 
 
 @operation("DELETE", "/llm/keys/{key}", Role.OPERATOR, noted="LlmKey")
-def revoke_llm_key(platform: Platform, key: str) -> Data:
+def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
     """Revokes a key of the gateway, which takes effect within a second."""
     _keys(platform).revoke(key)
     return {"revoked": key}
 
 
 @operation("GET", "/llm/prompts", Role.VIEWER, Scope.CHOSEN)
-def list_prompts(platform: Platform, who: Identity) -> list[Data]:
+def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
     """The stored prompts with their newest version and its last score."""
     from tondo.app.llm.service.assembly import open_prompts, open_runs
 
     store, runs = open_prompts(platform), open_runs(platform)
-    rows = []
+    rows: list[ListedPrompt] = []
     for name in store.names():
         if (project := project_of(name)) and not who.may(Role.VIEWER, project):
             continue
         template = store.get(name, store.versions(name)[-1])
         scores = [run.mean for run in runs.runs(name) if run.version == template.version]
-        about = {"name": name, "version": template.version, "model": template.model}
-        variables = [variable.name for variable in template.variables]
-        score = scores[-1] if scores else None
-        labels = store.labels(name)
-        rows.append({**about, "variables": variables, "score": score, "labels": labels})
+        rows.append(
+            {
+                "name": name,
+                "version": template.version,
+                "model": template.model,
+                "variables": [variable.name for variable in template.variables],
+                "score": scores[-1] if scores else None,
+                "labels": store.labels(name),
+            }
+        )
     return rows
 
 
 @operation("GET", "/llm/prompts/{prompt}", Role.VIEWER, Scope.CHOSEN)
-def show_prompt(platform: Platform, who: Identity, prompt: str) -> Data:
+def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion:
     """A version of a prompt, named ``NAME`` or ``NAME@VERSION``."""
     template = prompt_in(platform, who, prompt)
-    about = {"name": template.name, "version": template.version, "digest": template.digest}
-    return {**about, **template.source}
+    source: Any = template.source  # the author's JSON, which the store has validated
+    content: PromptContent = source
+    return {
+        "name": template.name,
+        "version": template.version,
+        "digest": template.digest,
+        **content,
+    }
 
 
 @operation("POST", "/llm/prompts/{prompt}", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
-def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) -> Data:
+def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) -> StoredPrompt:
     """Stores a prompt as a new version, unless its content is unchanged.
 
     ``PROJECT/NAME`` belongs to a project. Only operators store one for all.
@@ -156,7 +191,9 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
 
 
 @operation("POST", "/llm/prompts/{prompt}/label", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
-def promote_prompt(platform: Platform, who: Identity, prompt: str, request: Promotion) -> Data:
+def promote_prompt(
+    platform: Platform, who: Identity, prompt: str, request: Promotion
+) -> PromotedPrompt:
     """Gives a label to a version, named ``NAME@VERSION``.
 
     Requests that name no version get the one in ``production``.

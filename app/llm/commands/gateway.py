@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -11,10 +12,18 @@ import typer
 from tondo.app.client.session import here, platform
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.llm.commands import prompts
-from tondo.app.terminal.output import Output, OutputOption, fields, note, say, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, note, say, show_list
 
 if TYPE_CHECKING:
     from tondo.app.installation.gateway_home import LlmHome
+    from tondo.app.llm.results.gateway import (
+        ListedLlmKey,
+        LlmAccount,
+        LlmAuditFile,
+        LlmCost,
+        LlmModel,
+    )
+    from tondo.app.llm.results.guardrails import DetectorAccuracy, GuardrailTestLine
 
 app = typer.Typer(help="The GenAI Gateway: one API for many language models.", no_args_is_help=True)
 keys = typer.Typer(help="API keys for the gateway.", no_args_is_help=True)
@@ -83,7 +92,7 @@ def stop() -> None:
 @app.command()
 def routes(output: OutputOption = Output.table) -> None:
     """List the models with their targets and policies."""
-    columns = {
+    columns: Columns[LlmModel] = {
         "MODEL": lambda row: row["model"],
         "TARGETS": lambda row: ", ".join(row["targets"]),
         "POLICY": lambda row: row["policy"] or "-",
@@ -103,13 +112,19 @@ def spend(
     """List what each account has spent, and its limit. HELD is what replicas have reserved."""
     none = "Nothing has been spent yet."
     if not by:
-        columns = fields("account", "unit", "spent", "held", "limit")
+        account_columns: Columns[LlmAccount] = {
+            "ACCOUNT": lambda row: row["account"],
+            "UNIT": lambda row: row["unit"],
+            "SPENT": lambda row: row["spent"],
+            "HELD": lambda row: row["held"],
+            "LIMIT": lambda row: row["limit"],
+        }
         # Scripts of earlier releases expect only accounts with a limit.
         rows = here().llm_spend(unlimited=output is Output.table)
-        show_list(rows, columns, output, none=none)
+        show_list(rows, account_columns, output, none=none)
         return
-    columns = {
-        **fields(*(name.strip() for name in by.split(","))),
+    columns: Columns[LlmCost] = {
+        **{name.upper(): itemgetter(name) for name in _listed(by)},
         "REQUESTS": lambda row: row["requests"],
         "INPUT": lambda row: row["inputTokens"],
         "OUTPUT": lambda row: row["outputTokens"],
@@ -141,8 +156,8 @@ def try_on_file(
     except (OSError, UnicodeDecodeError) as error:
         raise BadInput(f"{file} cannot be read: {error}") from None
     trial = PolicyTrial(policies[policy])
-    rows = [{"line": n, **trial(line)} for n, line in enumerate(lines, 1)]
-    columns = {
+    rows: list[GuardrailTestLine] = [{"line": n, **trial(line)} for n, line in enumerate(lines, 1)]
+    columns: Columns[GuardrailTestLine] = {
         "LINE": lambda row: row["line"],
         "OUTCOME": lambda row: row["outcome"],
         "FOUND": lambda row: ", ".join(row["found"]) or "-",
@@ -156,7 +171,7 @@ def detectors(output: OutputOption = Output.table) -> None:
     """Measure the accuracy of the detectors on public data."""
     from tondo.app.llm.service.trials import measure_detectors
 
-    columns = {
+    columns: Columns[DetectorAccuracy] = {
         "DETECTOR": lambda row: row["detector"],
         "FOUND": lambda row: _share(row["found"], row["values"]),
         "WRONG": lambda row: _share(row["wrong"], row["texts"]),
@@ -171,11 +186,11 @@ def audit(output: OutputOption = Output.table) -> None:
     from tondo.genai_gateway.records.audit import verify_audit
 
     verdicts = {path.name: verify_audit(path) for path in sorted(_home().audit.glob("*.jsonl"))}
-    rows = [
+    rows: list[LlmAuditFile] = [
         {"file": name, "records": v.records, "whole": v.whole, "brokenAt": v.broken_at or None}
         for name, v in verdicts.items()
     ]
-    columns = {
+    columns: Columns[LlmAuditFile] = {
         "FILE": lambda row: row["file"],
         "RECORDS": lambda row: row["records"],
         "WHOLE": lambda row: "yes" if row["whole"] else f"no, from line {row['brokenAt']}",
@@ -219,7 +234,7 @@ def create(
 @keys.command("list")
 def list_keys(output: OutputOption = Output.table) -> None:
     """List the keys, without their text."""
-    columns = {
+    columns: Columns[ListedLlmKey] = {
         "NAME": lambda row: row["name"],
         "PROJECT": lambda row: row["project"],
         "MODELS": lambda row: ",".join(row["models"]),

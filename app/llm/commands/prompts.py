@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -13,10 +12,10 @@ import typer
 from tondo.app.client.session import here, platform
 from tondo.app.errors import AppError, Usage
 from tondo.app.terminal.output import (
+    Columns,
     Output,
     OutputOption,
     as_yaml,
-    fields,
     note,
     say,
     show_list,
@@ -24,8 +23,13 @@ from tondo.app.terminal.output import (
 )
 
 if TYPE_CHECKING:
+    from tondo.app.llm.results.prompts import ListedPrompt, PromptCaseResult, PromptEvaluation
     from tondo.app.llm.service.evaluation import VersionScore
     from tondo.genai_gateway.prompts.template import PromptTemplate
+
+    class _VersionAnswer(PromptCaseResult):
+        version: str
+
 
 _MOST_SHOWN = 20
 prompts = typer.Typer(help="Stored prompts and their versions.", no_args_is_help=True)
@@ -64,8 +68,12 @@ def promote(
 def list_prompts(output: OutputOption = Output.table) -> None:
     """List the prompts with their newest version and its last score."""
     rows = here().prompts()
-    columns = {
-        **fields("name", "version", "model", "variables", "score"),
+    columns: Columns[ListedPrompt] = {
+        "NAME": lambda row: row["name"],
+        "VERSION": lambda row: row["version"],
+        "MODEL": lambda row: row["model"],
+        "VARIABLES": lambda row: row["variables"],
+        "SCORE": lambda row: row["score"],
         "LABELS": lambda row: ", ".join(f"{name} {n}" for name, n in row["labels"].items()),
     }
     none = "There are no prompts. Add one with: tondo llm prompts add NAME FILE"
@@ -127,7 +135,7 @@ def evaluate(
             attempts.enter_context(on_record(platform(), "Prompt", template.label, "evaluate"))
         scores = asyncio.run(work())
     rows = [_scored_row(scored, questions) for scored in scores]
-    columns = {
+    columns: Columns[PromptEvaluation] = {
         "VERSION": lambda row: row["version"],
         "MODEL": lambda row: row["model"],
         "SCORE": lambda row: row["score"],
@@ -195,24 +203,28 @@ def _template(reference: str) -> PromptTemplate:
         return prompt_in(platform(), declaring.here(), reference)
 
 
-def _show_worst(rows: Sequence[Mapping[str, Any]]) -> None:
+def _show_worst(rows: Sequence[PromptEvaluation]) -> None:
     """The answers with the lowest scores, with the reasons."""
-    answers = [{"version": row["version"], **answer} for row in rows for answer in row["answers"]]
-    worst = sorted((a for a in answers if a["score"] < 1), key=itemgetter("score"))
+    answers: list[_VersionAnswer] = [
+        {"version": row["version"], **answer} for row in rows for answer in row["answers"]
+    ]
+    worst = sorted((a for a in answers if a["score"] < 1), key=lambda a: a["score"])
     if not worst:
         return
     say("")
-    columns = {
+    columns: Columns[_VersionAnswer] = {
         "VERSION": lambda row: row["version"],
         "CASE": lambda row: ", ".join(f"{n}={value}" for n, value in row["variables"].items()),
-        **fields("answer", "score", "reason"),
+        "ANSWER": lambda row: row["answer"],
+        "SCORE": lambda row: row["score"],
+        "REASON": lambda row: row["reason"],
     }
     show_list(worst[:_MOST_SHOWN], columns, Output.table, none="")
     if len(worst) > _MOST_SHOWN or len(answers) > len(worst):
         note(f"all {len(answers)} answers: -o json")
 
 
-def _scored_row(scored: VersionScore, cases: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+def _scored_row(scored: VersionScore, cases: Sequence[Mapping[str, Any]]) -> PromptEvaluation:
     run, against, comparison = scored.run, scored.against, scored.comparison
     low, high = run.interval
     return {

@@ -4,7 +4,6 @@ from typing import Literal, NotRequired
 
 from typing_extensions import TypedDict
 
-
 CostDimension = Literal["day", "project", "key", "user", "model", "served"]
 
 
@@ -47,14 +46,9 @@ class LlmCost(LlmCostGroup):
     usd: float
 
 
-class ListedLlmKey(TypedDict):
-    """A gateway key, without its secret.
+class LlmKeyOptions(TypedDict):
+    """The owner, permissions and limits of a gateway key."""
 
-    A limit of 0 means unlimited. ``expires_at`` is in microseconds since 1970, or 0 for never.
-    """
-
-    name: str
-    sha256: str
     project: NotRequired[str]
     user: NotRequired[str]
     models: NotRequired[list[str]]
@@ -63,6 +57,16 @@ class ListedLlmKey(TypedDict):
     requests_per_minute: NotRequired[int]
     tokens_per_minute: NotRequired[int]
     expires_at: NotRequired[int | None]
+
+
+class ListedLlmKey(LlmKeyOptions):
+    """A gateway key, without its secret.
+
+    A limit of 0 means unlimited. ``expires_at`` is in microseconds since 1970, or 0 for never.
+    """
+
+    name: str
+    sha256: str
 
 
 class CreatedLlmKey(TypedDict):

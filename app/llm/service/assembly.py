@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import yaml
 
@@ -21,6 +20,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.other_nodes import beside
 from tondo.app.installation.settings import CONFIGS
+from tondo.app.llm.results.gateway import LlmModel
 from tondo.app.llm.service.ledger import start_ledger
 from tondo.features.values.yaml_text import read_yaml_text
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
@@ -118,7 +118,7 @@ def open_runs(platform: Platform) -> RunStore:
     return RunStore(LlmHome.of(platform).evaluations)
 
 
-def describe(config: GatewayConfig) -> list[dict[str, Any]]:
+def describe(config: GatewayConfig) -> list[LlmModel]:
     """The models of a configuration, one row each."""
     return [
         {

@@ -6,10 +6,11 @@ import json
 import secrets
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Unpack
 
 from tondo.app.access.keys import locked, write_private
 from tondo.app.errors import BadInput, Conflict, NotFound
+from tondo.app.llm.results.gateway import ListedLlmKey, LlmKeyOptions
 from tondo.features.values.naming import did_you_mean
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.keys import caller_of, digest
@@ -23,20 +24,20 @@ class LlmKeyFile:
 
     path: Path
 
-    def entries(self) -> list[dict[str, Any]]:
+    def entries(self) -> list[ListedLlmKey]:
         """Every valid key, oldest first, without its text."""
         try:
-            entries: list[dict[str, Any]] = json.loads(self.path.read_text())
+            entries: list[ListedLlmKey] = json.loads(self.path.read_text())
         except FileNotFoundError:
             return []
         return entries
 
-    def create(self, name: str, **limits: Any) -> str:
+    def create(self, name: str, **limits: Unpack[LlmKeyOptions]) -> str:
         """Creates a key and returns its text, which is not stored. Raises BadInput, Conflict."""
         text = _PREFIX + secrets.token_urlsafe(32)
-        entry = {"name": name, "sha256": digest(text), **limits}
+        entry: ListedLlmKey = {"name": name, "sha256": digest(text), **limits}
         try:
-            caller_of(entry)
+            caller_of(dict(entry))
         except (ConfigurationError, TypeError) as error:
             raise BadInput(f"the key is invalid: {error}") from None
         with locked(self.path.with_suffix(".lock")):
@@ -58,5 +59,5 @@ class LlmKeyFile:
                 raise NotFound(f"there is no key {name!r}", hint)
             self._write(left)
 
-    def _write(self, entries: list[dict[str, Any]]) -> None:
+    def _write(self, entries: list[ListedLlmKey]) -> None:
         write_private(self.path, json.dumps(entries, indent=1))

@@ -4,26 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
-from typing import Any
+from typing import get_args
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
+from tondo.app.llm.results.gateway import CostDimension, LlmAccount, LlmCost, LlmCostGroup
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.llm.service.ledger import read_balances
 from tondo.features.durations import DAY
 from tondo.genai_gateway.money.ledger import Meter
-from tondo.genai_gateway.records.spending import BY, Spending
+from tondo.genai_gateway.records.spending import Spending
 
 _NANO = 1e9
+_DIMENSIONS: dict[str, CostDimension] = {name: name for name in get_args(CostDimension)}
 
 
-def accounts(platform: Platform, unlimited: bool = True) -> list[dict[str, Any]]:
+def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
     """What each account has spent, what replicas hold, and its limit. Raises Unavailable.
 
     If they are ``unlimited``, keys and projects have the cost of this month.
     """
-    rows = []
+    rows: list[LlmAccount] = []
     for balance in read_balances(platform):
         scale = _NANO if balance.unit == "usd" else 1
         rows.append(
@@ -41,10 +43,18 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[dict[str, Any]]
     month = Meter("", "usd", 0).window(platform.clock.now())
     for kind in ("project", "key"):
         for total in _spending(platform).totals([kind], month):
-            about = {"account": f"{kind} {total[kind]}", "unit": "usd"}
-            if about["account"] not in known:
+            account = f"{kind} {total[kind]}"
+            if account not in known:
                 spent, limit = total["nano_usd"] / _NANO, _budget(platform, kind, total[kind])
-                rows.append({**about, "spent": spent, "held": 0.0, "limit": limit or None})
+                rows.append(
+                    {
+                        "account": account,
+                        "unit": "usd",
+                        "spent": spent,
+                        "held": 0.0,
+                        "limit": limit or None,
+                    }
+                )
     return rows
 
 
@@ -56,7 +66,7 @@ def _budget(platform: Platform, kind: str, name: str) -> float:
     home = LlmHome.of(platform)
     if kind == "key":
         entries = (entry for entry in LlmKeyFile(home.keys).entries() if entry["name"] == name)
-        return float(next(entries, {}).get("usd_per_month") or 0)
+        return float(next((entry.get("usd_per_month") for entry in entries), 0) or 0)
     if not home.config.exists():
         return 0.0
     from tondo.app.llm.service.assembly import load_config
@@ -68,7 +78,7 @@ def _budget(platform: Platform, kind: str, name: str) -> float:
 
 def accounts_of(
     platform: Platform, projects: Collection[str], unlimited: bool = True
-) -> list[dict[str, Any]]:
+) -> list[LlmAccount]:
     """The ``accounts`` of some projects, and of their users and keys."""
     month = Meter("", "usd", 0).window(platform.clock.now())
     entries = LlmKeyFile(LlmHome.of(platform).keys).entries()
@@ -89,24 +99,32 @@ def accounts_of(
 
 def spending(
     platform: Platform, by: Sequence[str], days: int, projects: Collection[str] | None = None
-) -> list[dict[str, Any]]:
+) -> list[LlmCost]:
     """Requests, tokens and cost of the last days, for each value of what they are listed by.
 
     With ``projects``, only their requests count.
     """
-    if not by or not set(by) <= set(BY):
+    if not by or not set(by) <= _DIMENSIONS.keys():
         raise BadInput(
-            f"spending cannot be listed by {','.join(by)!r}", f"Choose from {', '.join(BY)}."
+            f"spending cannot be listed by {','.join(by)!r}",
+            f"Choose from {', '.join(_DIMENSIONS)}.",
         )
-    rows = []
+    rows: list[LlmCost] = []
     since = platform.clock.now() - (days - 1) * DAY
     for total in _spending(platform).totals(by, since, projects):
-        row = {name: total[name] for name in by}
-        if "day" in row:
-            row["day"] = datetime.fromtimestamp(row["day"] * 86_400, UTC).date().isoformat()
-        tokens = {"inputTokens": total["input_tokens"], "outputTokens": total["output_tokens"]}
+        group: LlmCostGroup = {}
+        for name in by:
+            group[_DIMENSIONS[name]] = total[name]
+        if "day" in group:
+            group["day"] = datetime.fromtimestamp(total["day"] * 86_400, UTC).date().isoformat()
         rows.append(
-            {**row, "requests": total["requests"], **tokens, "usd": total["nano_usd"] / _NANO}
+            {
+                **group,
+                "requests": total["requests"],
+                "inputTokens": total["input_tokens"],
+                "outputTokens": total["output_tokens"],
+                "usd": total["nano_usd"] / _NANO,
+            }
         )
     return rows
 

@@ -11,6 +11,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import SettingsError, Unavailable
+from tondo.app.llm.results.guardrails import DetectorAccuracy, GuardrailOutcome
 from tondo.genai_gateway.conversation import ChatRequest
 from tondo.genai_gateway.errors import BadRequest, Blocked, ConfigurationError
 from tondo.genai_gateway.guardrails.detector import Detector, find_in
@@ -57,7 +58,7 @@ class PolicyTrial:
         except ConfigurationError as error:
             raise SettingsError(error.what, error.hint) from None
 
-    def __call__(self, line: str) -> dict[str, Any]:
+    def __call__(self, line: str) -> GuardrailOutcome:
         """What the input steps find, the text that the model would see, and the outcome.
 
         ``line`` is a user's message, or a complete chat request as JSON.
@@ -86,7 +87,7 @@ def _request(line: str) -> ChatRequest:
     return ChatSurface().read({"model": "any", **body})
 
 
-def measure_detectors() -> list[dict[str, Any]]:
+def measure_detectors() -> list[DetectorAccuracy]:
     """How many real values each detector finds, and how often it is wrong; always the same.
 
     It ``found`` so many of the ``values``, and something in ``wrong`` of ``texts`` harmless texts.
@@ -128,7 +129,7 @@ def _measure(
     finds: Callable[[str, str], bool],
     texts: Sequence[tuple[str, str]],
     harmless: Sequence[str],
-) -> dict[str, Any]:
+) -> DetectorAccuracy:
     """The result for texts with one value each, and for harmless ones, which have none."""
     return {
         "detector": detector,
@@ -140,7 +141,7 @@ def _measure(
     }
 
 
-def _injections(corpus: Any, data: str) -> Iterator[dict[str, Any]]:
+def _injections(corpus: Any, data: str) -> Iterator[DetectorAccuracy]:
     """Results by kind of attack, then in total; the harmless texts are from the same corpus."""
 
     def finds(text: str, _: str) -> bool:
