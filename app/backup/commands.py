@@ -4,13 +4,25 @@ from __future__ import annotations
 
 from contextlib import ExitStack, suppress
 from enum import StrEnum
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.terminal.output import Output, OutputOption, brief, counted, note, say, show_list
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    brief,
+    counted,
+    note,
+    say,
+    show_list,
+)
 from tondo.app.terminal.progress import progress
+
+if TYPE_CHECKING:
+    from tondo.app.backup.results import LostChange
 
 
 class Where(StrEnum):
@@ -83,7 +95,7 @@ def restore(
     # The restored audit log does not know later backups, which erasures must still find.
     for later in sorted({*known} - {*backup_places(platform())}):
         put_on_record(platform(), PLATFORM, "backup", "remember", later)
-    columns = {
+    columns: Columns[LostChange] = {
         "NOT IN THE BACKUP": lambda row: row["what"],
         "NAME": lambda row: row["name"],
         "CHANGE": lambda row: row["change"],

@@ -9,7 +9,7 @@ import os
 import shutil
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import asdict, replace
 from operator import attrgetter
@@ -18,10 +18,12 @@ from typing import Any, cast
 
 import orjson
 
+from tondo.app.audit.results import AuditedAction
 from tondo.app.audit.service.log import is_decided
 from tondo.app.audit.service.rows import later_outcomes, of_entry, of_event, with_trainers
+from tondo.app.backup.results import LostChange
 from tondo.app.backup.service.copying import Record
-from tondo.app.backup.service.restoring import Data, report_row
+from tondo.app.backup.service.restoring import report_row
 from tondo.app.control.service import KEY
 from tondo.app.installation.audit_log.entries import (
     ACCESS,
@@ -49,7 +51,7 @@ _identity = attrgetter("at", "actor", "action", "kind", "name")
 """What stays the same when an entry is carried over."""
 
 
-def carry_over(home: Platform, backup: Platform, record: Record) -> list[Data]:
+def carry_over(home: Platform, backup: Platform, record: Record) -> list[LostChange]:
     """Adds the entries that only ``home`` has to the logs of ``backup``, a copy of a backup.
 
     Returns rows for the report of the restore. Damaged entries are left out: a new hash would make
@@ -75,7 +77,7 @@ def carry_over(home: Platform, backup: Platform, record: Record) -> list[Data]:
     return list(_summary(later, damaged))
 
 
-def _summary(later: list[Change], damaged: list[str]) -> Iterator[Data]:
+def _summary(later: list[Change], damaged: list[str]) -> Iterator[LostChange]:
     """One row for each kind of change to a subject, with the time of the last one."""
     groups = defaultdict[tuple[str, str, str], list[Change]](list)
     for change in later:
@@ -142,7 +144,7 @@ def _registry_entries(platform: Platform) -> list[Change]:
     return [_change(*of_entry(entry)) for entry in entries]
 
 
-def _change(at: int, row: Mapping[str, Any]) -> Change:
+def _change(at: int, row: AuditedAction) -> Change:
     kind, _, name = row["subject"].partition("/") if "/" in row["subject"] else ("", "", "")
     outcome = INTERRUPTED if row["outcome"] == RUNNING else row["outcome"]
     change = Change(at, row["actor"], row["action"], kind, name or row["subject"], row["what"])

@@ -14,6 +14,7 @@ from typing import Any, cast
 
 import orjson
 
+from tondo.app.backup.results import LostChange
 from tondo.app.backup.service.copying import (
     HOME,
     Record,
@@ -33,8 +34,7 @@ from tondo.features.offline.lake_place import CATALOG
 from tondo.features.system.progress import Advance
 from tondo.training.gallery.port import Audit
 
-Data = dict[str, Any]
-CarryOver = Callable[[Platform, Platform, Record], Sequence[Data]]
+CarryOver = Callable[[Platform, Platform, Record], Sequence[LostChange]]
 """Adds the later entries of a home's audit log to the copy of a backup, and summarizes them."""
 
 
@@ -48,7 +48,7 @@ class Restored:
     folder: Path
     record: Record
     former: Path | None
-    lost: Sequence[Mapping[str, Any]]
+    lost: Sequence[LostChange]
 
 
 def restore(platform: Platform, place: Path, report: Advance, carry_over: CarryOver) -> Restored:
@@ -151,21 +151,20 @@ def _exchanged(home: Path, part: Path, now: int) -> Path | None:
     return former
 
 
-def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) -> list[Data]:
+def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) -> list[LostChange]:
     """Lists what came after a copy of the home, and adds it to the copy's audit log.
 
-    Each has ``what``, ``name``, ``change`` and, if it is known, ``at``. A part that cannot be read
-    is named as well.
+    A part that cannot be read is listed as well.
     """
     then = replace(platform, settings=platform.settings.model_copy(update={"home": copy}))
-    parts: dict[str, Callable[[Platform, Platform], Iterator[Data]]] = {
+    parts: dict[str, Callable[[Platform, Platform], Iterator[LostChange]]] = {
         "resources": _resources,
         "registry": _registry,
         "tables": _rows,
         "events": _events,
         "erasures": partial(_erasures, backup),
     }
-    rows: list[Data] = []
+    rows: list[LostChange] = []
     for name, part in parts.items():
         try:
             rows += part(platform, then)
@@ -174,24 +173,24 @@ def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) 
     return [*rows, *carry_over(platform, then, read_record(backup))]
 
 
-def report_row(what: str, name: str, change: str, at: int | None = None) -> Data:
+def report_row(what: str, name: str, change: str, at: int | None = None) -> LostChange:
     """A row of ``Restored.lost``; ``at`` is in UTC µs."""
     return {"what": what, "name": name, "change": change, "at": written(at) if at else None}
 
 
-def _resources(now: Platform, then: Platform) -> Iterator[Data]:
+def _resources(now: Platform, then: Platform) -> Iterator[LostChange]:
     with now.catalog() as catalog, then.catalog() as former:
         for event in catalog.events(after=former.position()):
             yield report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
-def _registry(now: Platform, then: Platform) -> Iterator[Data]:
+def _registry(now: Platform, then: Platform) -> Iterator[LostChange]:
     with now.gallery() as gallery, then.gallery() as former:
         for entry in cast(Audit, gallery).entries(after=cast(Audit, former).position()):
             yield report_row("model", entry.subject, entry.action, entry.at)
 
 
-def _rows(now: Platform, then: Platform) -> Iterator[Data]:
+def _rows(now: Platform, then: Platform) -> Iterator[LostChange]:
     former = _row_counts(then.home.lake)
     for name, rows in _row_counts(now.home.lake).items():
         if rows != former.get(name, 0):
@@ -214,7 +213,7 @@ def _row_counts(lake: Path) -> Mapping[str, int]:
     return counts
 
 
-def _events(now: Platform, then: Platform) -> Iterator[Data]:
+def _events(now: Platform, then: Platform) -> Iterator[LostChange]:
     is_on_server = now.settings.stream.log != "embedded"
     if is_on_server and any(row["name"].startswith("Source/") for row in _resources(now, then)):
         advice = "later events stay in the log: apply your current sources before tondo up"
@@ -236,6 +235,6 @@ def _end(platform: Platform, stream: str) -> int:
         return sum(log.end(partition) for partition in range(log.partitions))
 
 
-def _erasures(backup: Path, now: Platform, then: Platform) -> Iterator[Data]:
+def _erasures(backup: Path, now: Platform, then: Platform) -> Iterator[LostChange]:
     for erasure in undone_erasures(now.home.erasures, then.home.erasures, backup):
         yield report_row("erasure", erasure, "must be done again: tondo features erase")

@@ -7,8 +7,10 @@ from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
+from typing_extensions import TypedDict
+
+from tondo.app.backup.results import BackupCleanup, ErasedBackup
 from tondo.app.backup.service.copying import (
     HOME,
     RECORD,
@@ -33,13 +35,18 @@ from tondo.app.installation.compose import Platform, platform_at
 from tondo.features.system.progress import Advance
 from tondo.features.system.storage import open_storage
 
-Data = dict[str, Any]
-Erase = Callable[[Platform], Data]
+
+class _Proof(TypedDict):
+    rows: int
+    left: list[str]
+
+
+Erase = Callable[[Platform], _Proof]
 """Erases the entity from an installation, and returns the proof."""
 _AWAY = "not reachable from here: remove old backups"
 
 
-def erase_in_backups(platform: Platform, erase: Erase, report: Advance) -> list[Data]:
+def erase_in_backups(platform: Platform, erase: Erase, report: Advance) -> list[ErasedBackup]:
     """Cleans all backups that this installation has made and can reach, and lists the others.
 
     A backup is replaced only when its new copy is complete.
@@ -56,14 +63,14 @@ def erase_in_backups(platform: Platform, erase: Erase, report: Advance) -> list[
     ]
 
 
-def has_leftovers(row: Data) -> bool:
+def has_leftovers(row: ErasedBackup) -> bool:
     """Whether a backup is within reach, and may still have data of the entity."""
     return bool(row["left"]) and row["left"] != _AWAY
 
 
 def _in_folder(
     place: str, locations: Collection[str], erase: Erase, report: Advance
-) -> Iterator[Data]:
+) -> Iterator[ErasedBackup]:
     folder = on_disk(place).absolute()
     if not folder.is_dir():
         yield {"backup": place, "rows": None, "left": _AWAY}
@@ -82,7 +89,9 @@ def _in_folder(
             yield _tried(str(backup), partial(_rewritten, backup, erase, report))
 
 
-def _on_storage(platform: Platform, url: str, erase: Erase, report: Advance) -> Iterator[Data]:
+def _on_storage(
+    platform: Platform, url: str, erase: Erase, report: Advance
+) -> Iterator[ErasedBackup]:
     storage = open_storage(url)
     try:
         names = backups_on(storage)
@@ -90,7 +99,7 @@ def _on_storage(platform: Platform, url: str, erase: Erase, report: Advance) -> 
         yield {"backup": url, "rows": None, "left": _AWAY}
         return
 
-    def rewritten(name: str) -> Data:
+    def rewritten(name: str) -> BackupCleanup:
         with fetched(platform, f"{url}/{name}", report) as backup:
             proof, new = _cleaned(backup, backup.parent, erase, report)
             if new is not None:
@@ -102,7 +111,7 @@ def _on_storage(platform: Platform, url: str, erase: Erase, report: Advance) -> 
     remove_unneeded(storage)
 
 
-def _tried(backup: str, rewrite: Callable[[], Data]) -> Data:
+def _tried(backup: str, rewrite: Callable[[], BackupCleanup]) -> ErasedBackup:
     try:
         return {"backup": backup, **rewrite()}
     except (TondoError, OSError) as error:
@@ -110,7 +119,7 @@ def _tried(backup: str, rewrite: Callable[[], Data]) -> Data:
         return {"backup": backup, "rows": None, "left": f"{why}: remove it"}
 
 
-def _rewritten(backup: Path, erase: Erase, report: Advance) -> Data:
+def _rewritten(backup: Path, erase: Erase, report: Advance) -> BackupCleanup:
     """Replaces a backup if it has anything of the entity."""
     with TemporaryDirectory(dir=backup.parent, prefix=LEFT) as place:
         proof, part = _cleaned(backup, Path(place), erase, report)
@@ -124,18 +133,18 @@ def _rewritten(backup: Path, erase: Erase, report: Advance) -> Data:
 
 def _cleaned(
     backup: Path, scratch: Path, erase: Erase, report: Advance
-) -> tuple[Data, Path | None]:
+) -> tuple[BackupCleanup, Path | None]:
     """What was erased, and a new backup without it in ``scratch``; None if there was nothing."""
     home, part = scratch / "former", scratch / f"{backup.name}-erased"
     home.mkdir()
     copy_checked(backup, home, report)
     opened = platform_at(home)
     proof = erase(opened)
-    data = {"rows": proof["rows"], "left": "; ".join(proof["left"])}
-    if not proof["rows"]:
-        return data | {"digest": content_digest(backup)}, None
+    rows, left = proof["rows"], "; ".join(proof["left"])
+    if not rows:
+        return {"rows": rows, "left": left, "digest": content_digest(backup)}, None
     (part / HOME).mkdir(parents=True)
     copier = Copier(home, part / HOME, None, {})
     copy_home(opened, copier, report)
     write_record(part, read_record(backup), copier.copied)
-    return data | {"digest": content_digest(part)}, part
+    return {"rows": rows, "left": left, "digest": content_digest(part)}, part
