@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -12,6 +12,7 @@ from tondo.app.errors import usage
 from tondo.app.terminal.output import Output, OutputOption, show_one
 
 if TYPE_CHECKING:
+    from tondo.app.capacity.results import CapacityPlan
     from tondo.app.capacity.service.plan import Plan
     from tondo.app.capacity.service.workload import Workload
 
@@ -100,13 +101,26 @@ def capacity(
     )
 
 
-def _data(load: Workload, plan: Plan, currency: str) -> dict[str, Any]:
+def _data(load: Workload, plan: Plan, currency: str) -> CapacityPlan:
     """The plan for scripts."""
-    from dataclasses import asdict
-
     reads = plan.replicas.reads
     return {
-        "load": asdict(load),
+        "load": {
+            "predictions_per_s": load.predictions_per_s,
+            "features": load.features,
+            "views": load.views,
+            "entities": load.entities,
+            "exponent": load.exponent,
+            "hit_rate": load.hit_rate,
+            "models": load.models,
+            "model_bytes": load.model_bytes,
+            "log_rate": load.log_rate,
+            "events_per_s": load.events_per_s,
+            "event_bytes": load.event_bytes,
+            "retention_days": load.retention_days,
+            "availability": load.availability,
+            "node_availability": load.node_availability,
+        },
         "replicas": {"number": plan.replicas.number, "cpu_us": round(plan.replicas.cpu_us, 1)},
         "reads": {
             "replica_cache_hit_rate": round(1 - reads.cache.missing, 4),
@@ -114,12 +128,26 @@ def _data(load: Workload, plan: Plan, currency: str) -> dict[str, Any]:
             "cassandra_per_s": round(load.predictions_per_s * reads.store.read_by),
         },
         "nodes": [
-            asdict(nodes) | {"monthly": cost}
+            {
+                "kind": nodes.kind,
+                "number": nodes.number,
+                "spare": nodes.spare,
+                "cpus": nodes.cpus,
+                "bytes": nodes.bytes,
+                "decided_by": nodes.decided_by,
+                "monthly": cost,
+            }
             for nodes, cost in zip(plan.nodes, plan.monthly, strict=True)
         ],
         "storage": {"bytes": round(plan.storage_bytes), "monthly": plan.storage_monthly},
         "monthly": plan.total,
         "currency": currency,
-        "limits": [asdict(limit) for limit in plan.limits],
-        "measured": [asdict(figure) for figure in plan.measured],
+        "limits": [
+            {"part": limit.part, "load": limit.load, "why": limit.why, "then": limit.then}
+            for limit in plan.limits
+        ],
+        "measured": [
+            {"name": figure.name, "value": figure.value, "source": figure.source}
+            for figure in plan.measured
+        ],
     }
