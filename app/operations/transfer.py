@@ -13,7 +13,7 @@ from tondo.app.installation.audit_log.record import mark_recorded, try_on_record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.work import Desk
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data
+from tondo.app.operations.results import CancelledWork, UploadedFile, WorkState
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview
@@ -28,7 +28,7 @@ class SentRows(BaseModel):
 
 
 @operation("POST", "/rows", Role.VIEWER, Scope.CHOSEN, changes=False)
-def send_rows(platform: Platform, who: Identity, request: SentRows) -> Data:
+def send_rows(platform: Platform, who: Identity, request: SentRows) -> UploadedFile:
     """Keeps rows as a file for a day, and returns its id."""
     text = orjson.dumps(request.rows)
     return {"file": Desk(platform.home.work).receive(who.name, "rows.json", text)}
@@ -40,7 +40,7 @@ def read_rows(
     who: Identity,
     file: str,
     limit: Annotated[int, Field(ge=1, le=100)] = 100,
-) -> list[Data]:
+) -> list[dict[str, Any]]:
     """The first rows of a file that was sent, or that work has made."""
     path = Desk(platform.home.work).rows(who.name, file)
     columns = preview(data_files([path])[0], Format(), None, limit).columns
@@ -51,7 +51,7 @@ def read_rows(
 
 
 @operation("GET", "/work/{work}/state", Role.VIEWER, Scope.CHOSEN)
-def show_work(platform: Platform, who: Identity, work: str) -> Data:
+def show_work(platform: Platform, who: Identity, work: str) -> WorkState:
     """Whether work has ended, and its result or progress. Its error, if any, is the answer."""
     desk = Desk(platform.home.work)
     progress = desk.progress(who.name, work)
@@ -65,7 +65,7 @@ def show_work(platform: Platform, who: Identity, work: str) -> Data:
 
 
 @operation("DELETE", "/work/{work}", Role.VIEWER, Scope.CHOSEN, changes=False)
-def cancel_work(platform: Platform, who: Identity, work: str) -> Data:
+def cancel_work(platform: Platform, who: Identity, work: str) -> CancelledWork:
     """Cancels work that is running."""
     if Desk(platform.home.work).cancel(who.name, work):
         try_on_record(platform, "Work", work, "cancel")

@@ -28,6 +28,7 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import submitter_for, variables_for
 from tondo.app.installation.jobs.work import REQUEST, Desk, file_place
 from tondo.app.operations.declaring import ROWS, AnyOperation, NewFile, checked, is_body, sent_files
+from tondo.app.operations.results import StartedWork
 from tondo.features.system.progress import Advance
 
 _PAUSE_S = 0.2
@@ -45,11 +46,15 @@ def begin(platform: Platform, who: Identity, operation: AnyOperation, **argument
     if not operation.takes_long:
         return operation.run(platform, who, **values)
     plain = {name: _plain(value) for name, value in values.items()}
-    named = {"module": operation.function.__module__, "operation": operation.name}
-    request: dict[str, Any] = {**named, "arguments": plain, "who": asdict(who)}
-    request["variables"] = variables_for(submitter_for(platform, who, who.project))
+    request = {
+        "module": operation.function.__module__,
+        "operation": operation.name,
+        "arguments": plain,
+        "who": asdict(who),
+        "variables": variables_for(submitter_for(platform, who, who.project)),
+    }
     with operation.errors_on_record(platform, who, arguments):
-        return {"work": desk.begin(who.name, platform.home.root, request)}
+        return StartedWork(work=desk.begin(who.name, platform.home.root, request))
 
 
 def _with_files(desk: Desk, who: Identity, value: Any) -> Any:

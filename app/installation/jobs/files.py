@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -28,15 +28,14 @@ def latest_progress(folder: Path) -> tuple[str, int, int] | None:
     return step, done, total
 
 
-def write_result(folder: Path, result: Mapping[str, Any]) -> None:
+def write_result(folder: Path, result: object) -> None:
     """Writes the result of work that has succeeded."""
     write_whole(folder / _RESULT, result)
 
 
-def read_result(folder: Path) -> dict[str, Any]:
+def read_result(folder: Path) -> Any:
     """The result of work that has succeeded. Raises FileNotFoundError for other work."""
-    result: dict[str, Any] = orjson.loads((folder / _RESULT).read_bytes())
-    return result
+    return orjson.loads((folder / _RESULT).read_bytes())
 
 
 def write_error(folder: Path, error: BaseException) -> TondoError:

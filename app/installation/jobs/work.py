@@ -25,7 +25,6 @@ from tondo.app.errors import AppError, BadInput, Conflict, NotFound, Unavailable
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result, write_whole
 from tondo.serving.errors import TooLarge
 
-Data = dict[str, Any]
 LARGEST_FILE = 10_000_000_000
 REQUEST = "request.json"
 _SPARE = 1_000_000_000
@@ -149,8 +148,8 @@ class Desk:
             (place / _PROCESS).write_text(f"{int(pid)} {began}")
         return id
 
-    def result(self, by: str, id: str) -> Data | None:
-        """What work has found, or None while it goes on. Raises its error if it failed."""
+    def result(self, by: str, id: str) -> Any:
+        """The operation's result, or None while it runs. Raises its error if it failed."""
         place = self._own(by, id)
         if self._is_running(place):
             return None
