@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from tondo.app.access.identity_provider import TokenCheck
+from tondo.app.access.results import SignOnInfo
 from tondo.app.errors import NotFound
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
@@ -112,20 +113,21 @@ def _warn_once(message: str) -> None:
     logging.getLogger("tondo.sign_on").warning(message)
 
 
-def sign_on_info(settings: SignOnSettings) -> dict[str, str]:
+def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
     """What ``tondo login`` needs to know. Raises NotFound without a provider."""
     if not settings.issuer:
         raise NotFound(
             "this platform has no single sign-on",
             "Use an API key. An operator can set sign_on.issuer to a provider.",
         )
-    secret = settings.public_client_secret
-    return {
+    info: SignOnInfo = {
         "issuer": settings.issuer,
         "clientId": settings.client_id,
         "scopes": settings.scopes,
-        **({"clientSecret": secret} if secret else {}),
     }
+    if settings.public_client_secret:
+        info["clientSecret"] = settings.public_client_secret
+    return info
 
 
 def _is_name(value: Any) -> bool:

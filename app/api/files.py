@@ -16,7 +16,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.work import Desk
 from tondo.app.operations import transfer
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data
+from tondo.app.operations.results import UploadedFile, UploadedSize, WorkState
 
 routes = Routes("Data")
 _POLL_S = 0.25
@@ -28,7 +28,7 @@ async def send(
     who: Caller,
     request: Request,
     name: Annotated[str, Query(description="Its extension determines the file type.")],
-) -> Data:
+) -> UploadedFile:
     """Begins a file with the body of the request, and returns its id."""
     body = await request.body()
     return {"file": await run_in_threadpool(_desk(platform).receive, who.name, name, body)}
@@ -37,7 +37,7 @@ async def send(
 @routes.add("PATCH", "/files/{file}", Role.VIEWER, Scope.CHOSEN)
 async def send_more(
     platform: Installed, who: Caller, request: Request, file: str, at: Annotated[int, Query(ge=0)]
-) -> Data:
+) -> UploadedSize:
     """Adds the body to a file that has ``at`` bytes so far."""
     body = await request.body()
     return {"bytes": await run_in_threadpool(_desk(platform).extend, who.name, file, at, body)}
@@ -48,7 +48,7 @@ def send_folder(
     platform: Installed,
     who: Caller,
     root: Annotated[str, Query(description="The relative path that the id stands for.")],
-) -> Data:
+) -> UploadedFile:
     """Begins a folder of rows, whose id is used like a file's. `key=value` folders are columns."""
     return {"file": _desk(platform).receive_folder(who.name, root)}
 
@@ -61,7 +61,7 @@ async def send_to_folder(
     file: str,
     path: Annotated[str, Query(description="A relative path that begins with the `root`.")],
     at: Annotated[int, Query(ge=0)] = 0,
-) -> Data:
+) -> UploadedSize:
     """Adds the body to a file in a folder. The file has ``at`` bytes so far."""
     body, extend = await request.body(), _desk(platform).extend_folder
     return {"bytes": await run_in_threadpool(extend, who.name, file, path, at, body)}
@@ -79,11 +79,11 @@ async def result(
     who: Caller,
     work: str,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for the end.")] = 0,
-) -> Data:
+) -> WorkState:
     """Whether work has ended, and its result or ``progress``. Its error, if any, is the answer."""
     over = monotonic() + wait
     while True:
-        state: Data = await run_in_threadpool(transfer.show_work, platform, who, work)
+        state = await run_in_threadpool(transfer.show_work, platform, who, work)
         if state["ended"] or monotonic() >= over:
             return state
         await asyncio.sleep(_POLL_S)

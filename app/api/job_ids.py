@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.api.results.ray_jobs import RayJobDetails
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.jobs.ray_jobs import CHORES, chosen_id
-from tondo.app.operations.permissions import Data
 from tondo.app.runs.service.request import job_of
 
 _LIST = "List them: ray job list"
@@ -24,7 +24,7 @@ class Job:
     """Ray's id and description of a job, and its project, which is "" for an operator's job."""
 
     ray_id: str
-    data: Data
+    data: RayJobDetails
     project: str
 
     @property

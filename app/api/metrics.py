@@ -7,16 +7,18 @@ from fastapi import Request
 from tondo.app.access.roles import Role
 from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import RecentMetrics
+from tondo.app.api.results.platform import RecentMetricSeries
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data
 from tondo.app.times import written
 
 routes = Routes("Observations")
 
 
 @routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN)
-def metrics(request: Request, platform: Installed, who: Caller) -> Data:
+def metrics(
+    request: Request, platform: Installed, who: Caller
+) -> dict[str, list[RecentMetricSeries]]:
     """The platform's metrics of the last three hours, in steps of a minute.
 
     Members get those of their streams, and their gateway costs.

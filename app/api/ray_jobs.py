@@ -22,6 +22,14 @@ from pydantic import BaseModel, ConfigDict, Field
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.api.entrance import REFUSED
 from tondo.app.api.job_ids import Job, JobIds
+from tondo.app.api.results.ray_jobs import (
+    DeletedRayJob,
+    RayJobDetails,
+    RayJobLogs,
+    RayVersion,
+    StoppedRayJob,
+    SubmittedRayJob,
+)
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import BadInput, TondoError, Unavailable
 from tondo.app.installation.audit_log.entries import FAILED
@@ -37,7 +45,7 @@ from tondo.app.installation.jobs.submitters import (
     variables_for,
 )
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data, of_caller, refuse_without
+from tondo.app.operations.permissions import of_caller, refuse_without
 from tondo.app.operations.subjects import families_in
 from tondo.app.runs.service.sent_code import refuse_code
 from tondo.app.runs.service.training_quota import admitting_job
@@ -71,20 +79,24 @@ class NewJob(BaseModel):
     runtime_env: RuntimeEnv | None = None
 
 
-@routes.add("GET", "/version", Role.VIEWER, Scope.CHOSEN)
+@routes.add("GET", "/version", Role.VIEWER, Scope.CHOSEN, result=RayVersion)
 def version(platform: Installed, who: Caller) -> Response:
     """The version of Ray that runs here."""
     return _answer(platform, "GET", "version")
 
 
-@routes.add("GET", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN)
+@routes.add(
+    "GET", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN, response_class=Response
+)
 def find_package(platform: Installed, who: Caller, protocol: Name, package: Name) -> Response:
     """Whether a folder that a job needs was sent before."""
     refuse_code(platform, who, None)
     return _answer(platform, "GET", f"packages/{protocol}/{package}")
 
 
-@routes.add("PUT", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN)
+@routes.add(
+    "PUT", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN, response_class=Response
+)
 async def send_package(
     platform: Installed, who: Caller, request: Request, protocol: Name, package: Name
 ) -> Response:
@@ -99,7 +111,7 @@ async def send_package(
     return await run_in_threadpool(upload)
 
 
-@routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN)
+@routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN, result=SubmittedRayJob)
 def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> Response:
     """Starts a job for the ``project`` in its metadata, or the only one that the caller has."""
     metadata = {k: v for k, v in (request.metadata or {}).items() if k not in ray_jobs.RESERVED}
@@ -119,9 +131,9 @@ def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> 
     return Response(_as_chosen(bytes(answer.body).decode(), ray_id), media_type=answer.media_type)
 
 
-def _with_identity(job: Data, identity: Mapping[str, str]) -> Data:
+def _with_identity(job: Mapping[str, Any], identity: Mapping[str, str]) -> dict[str, Any]:
     """A job with the variables that say whom it acts for. Addresses that it sets itself stay."""
-    environment = _without_identity(job)["runtime_env"]
+    environment = _without_identity(job.get("runtime_env"))
     variables = {**identity, **environment.get("env_vars", {})}
     has_own_python = any(map(environment.get, _OWN_PYTHON)) or _UV_RUN.search(job["entrypoint"])
     if has_own_python and is_set_by_platform(JOBS_VARIABLE, variables.get(JOBS_VARIABLE)):
@@ -130,13 +142,13 @@ def _with_identity(job: Data, identity: Mapping[str, str]) -> Data:
     return {**job, "runtime_env": {**environment, "env_vars": variables}}
 
 
-def _without_identity(job: Data) -> Data:
-    """A job without the variables that say whom it acts for, which are the platform's business."""
-    environment = dict(job.get("runtime_env") or {})
+def _without_identity(runtime_env: Mapping[str, Any] | None) -> dict[str, Any]:
+    """A runtime environment without the platform's variables that say whom the job acts for."""
+    environment = dict(runtime_env or {})
     variables = environment.pop("env_vars", None) or {}
     if others := {n: value for n, value in variables.items() if not is_set_by_platform(n, value)}:
         environment["env_vars"] = others
-    return {**job, "runtime_env": environment}
+    return environment
 
 
 def _program(entrypoint: str) -> str:
@@ -146,20 +158,21 @@ def _program(entrypoint: str) -> str:
 
 
 @routes.add("GET", "/jobs/", Role.VIEWER, Scope.CHOSEN)
-def list_jobs(platform: Installed, who: Caller) -> list[Data]:
+def list_jobs(platform: Installed, who: Caller) -> list[RayJobDetails]:
     """The jobs of projects that the caller may see."""
-    families, known = families_in(platform), orjson.loads(_answer(platform, "GET", "jobs/").body)
+    families = families_in(platform)
+    known: list[RayJobDetails] = orjson.loads(_answer(platform, "GET", "jobs/").body)
     every = (Job(data["submission_id"] or "", data, _home(data, families)) for data in known)
     return [_shown(who, job, name) for name, job in _ids(platform, who).listed(every)]
 
 
 @routes.add("GET", "/jobs/{job}", Role.VIEWER, Scope.CHOSEN)
-def show_job(platform: Installed, who: Caller, job: JobName) -> Data:
+def show_job(platform: Installed, who: Caller, job: JobName) -> RayJobDetails:
     """One job, with its state and the reason of a failure."""
     return _shown(who, _ids(platform, who).find(job), job)
 
 
-@routes.add("GET", "/jobs/{job}/logs", Role.VIEWER, Scope.CHOSEN)
+@routes.add("GET", "/jobs/{job}/logs", Role.VIEWER, Scope.CHOSEN, result=RayJobLogs)
 def logs(platform: Installed, who: Caller, job: JobName) -> Response:
     """What a job has printed."""
     ray_id = _ids(platform, who).find(job).ray_id
@@ -185,18 +198,19 @@ async def follow(socket: WebSocket, job: str) -> None:
     await socket.close()
 
 
-@routes.add("POST", "/jobs/{job}/stop", Role.DEVELOPER, Scope.CHOSEN)
+@routes.add("POST", "/jobs/{job}/stop", Role.DEVELOPER, Scope.CHOSEN, result=StoppedRayJob)
 def stop(platform: Installed, who: Caller, job: JobName) -> Response:
     """Ends a job."""
     ray_id = _to_end(platform, who, job)
     with on_record(platform, _KIND, job, "stop") as attempt:
         answer = _change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
-        if orjson.loads(answer.body).get("stopped") is False:
+        result: StoppedRayJob = orjson.loads(answer.body)
+        if result.get("stopped") is False:
             attempt.outcome, attempt.reason = FAILED, "the job had already ended"
     return answer
 
 
-@routes.add("DELETE", "/jobs/{job}", Role.DEVELOPER, Scope.CHOSEN)
+@routes.add("DELETE", "/jobs/{job}", Role.DEVELOPER, Scope.CHOSEN, result=DeletedRayJob)
 def delete(platform: Installed, who: Caller, job: JobName) -> Response:
     """Removes the record of a job that has ended."""
     ray_id = _to_end(platform, who, job)
@@ -251,27 +265,27 @@ def _ids(platform: Platform, who: Identity) -> JobIds:
         if answer.status_code != 200:
             what = f"Ray's dashboard answered with status {answer.status_code}"
             raise Unavailable(what, "Try again, or run: tondo status")
-        data = orjson.loads(answer.body)
+        data: RayJobDetails = orjson.loads(answer.body)
         return Job(ray_id, data, _home(data, families_in(platform)))
 
     return JobIds(who, fetch)
 
 
-def _home(job: Data, families: Mapping[str, str]) -> str:
+def _home(job: RayJobDetails, families: Mapping[str, str]) -> str:
     """The project of a job; "" for those of the platform and its operators."""
     metadata = job["metadata"] or {}
     return metadata.get(ray_jobs.PROJECT) or families.get(metadata.get("model", ""), "")
 
 
-def _shown(who: Identity, job: Job, name: str) -> Data:
+def _shown(who: Identity, job: Job, name: str) -> RayJobDetails:
     """A job under the caller's name for it. Only owners get its environment, which has secrets."""
-    data = _without_identity(job.data)
-    if not who.may(Role.OWNER, job.project):
-        data["runtime_env"] = {}
+    data, is_owner = job.data.copy(), who.may(Role.OWNER, job.project)
+    data["runtime_env"] = _without_identity(data.get("runtime_env")) if is_owner else {}
     if data["submission_id"] == job.ray_id:  # Ray also finds a job by the id of its driver
         data["submission_id"] = name
-    if parent := (data["metadata"] or {}).get(ray_jobs.PARENT):
-        data["metadata"] = {**data["metadata"], ray_jobs.PARENT: ray_jobs.chosen_id(parent)}
+    metadata = data["metadata"] or {}
+    if parent := metadata.get(ray_jobs.PARENT):
+        data["metadata"] = {**metadata, ray_jobs.PARENT: ray_jobs.chosen_id(parent)}
     return data
 
 

@@ -10,6 +10,7 @@ from fastapi import Response
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.agents.tools import Run
 from tondo.app.api.problems import in_own_terms
+from tondo.app.api.results.agents import McpErrorResponse, McpResponse
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
@@ -33,7 +34,14 @@ class _Answer(Response):
         await over_http(self._run, scope, receive, send)
 
 
-@routes.add("POST", "/mcp", Role.VIEWER, Scope.CHOSEN)
+@routes.add(
+    "POST",
+    "/mcp",
+    Role.VIEWER,
+    Scope.CHOSEN,
+    result=McpResponse | McpErrorResponse,
+    responses={202: {"description": "A notification was accepted. There is no body."}},
+)
 def agents(platform: Installed, who: Caller) -> Response:
     """The operations as tools, by the Model Context Protocol (streamable HTTP)."""
     if is_missing("mcp"):

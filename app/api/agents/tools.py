@@ -18,8 +18,10 @@ from typing import Any
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from tondo.app.api.registry import all_operations
+from tondo.app.api.results.agents import RunningToolCall, UnconfirmedToolCall
 from tondo.app.operations import transfer
 from tondo.app.operations.declaring import AnyOperation, checked, is_body, sent_files
+from tondo.app.operations.results import StartedWork, UploadedFile, WorkState
 from tondo.app.projects import operations as project_operations
 
 Run = Callable[..., Any]
@@ -78,8 +80,9 @@ class Tool:
             return self._done(run, self._confirmed(nested, position))
         plan = self._plan(run, nested)
         confirm = f"{digest}-{plan['position']}" if "position" in plan else digest
-        about = {"done": False, "change": self.about, "request": request}
-        return {**about, "plan": plan, "confirm": confirm}
+        return UnconfirmedToolCall(
+            done=False, change=self.about, request=request, plan=plan, confirm=confirm
+        )
 
     def _done(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """What the operation returns. Rows are sent as a file, and those that it makes are read."""
@@ -87,20 +90,25 @@ class Tool:
         if isinstance(body, dict) and _ROWS in self._files and body.get(_ROWS) is not None:
             file = body[_ROWS]
             if isinstance(file, list):
-                file = run(transfer.send_rows, request={_ROWS: file})["file"]
+                upload: UploadedFile = run(transfer.send_rows, request={_ROWS: file})
+                file = upload["file"]
             is_one = not self.operation.reads_many(_ROWS)
             arguments = {**arguments, "request": {**body, _ROWS: file if is_one else [file]}}
         answer = run(self.operation, **arguments)
         if not self.operation.takes_long:
             return answer
+        started: StartedWork = answer
+        state: WorkState
         latest = monotonic() + _PATIENCE_S
-        while not (state := run(transfer.show_work, work=answer["work"]))["ended"]:
+        while not (state := run(transfer.show_work, work=started["work"]))["ended"]:
             if monotonic() >= latest:
-                return {**answer, "progress": state["progress"], "next": _LATER}
+                return RunningToolCall(
+                    work=started["work"], progress=state["progress"], next=_LATER
+                )
             sleep(_POLL_S)
         if "type" in self.operation.fields:
-            rows = run(transfer.read_rows, file=answer["work"])
-            return {**state["result"], "file": answer["work"], "first": rows}
+            rows = run(transfer.read_rows, file=started["work"])
+            return {**state["result"], "file": started["work"], "first": rows}
         return state["result"]
 
     @property

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import platform
 from tondo.app.terminal.output import say
+
+if TYPE_CHECKING:
+    from tondo.app.api.results.platform import ConsoleTicket
 
 
 def console(
@@ -34,5 +37,5 @@ def _address() -> str:
         if cluster is None or platform().settings.http.api == "off":
             raise Unavailable("the control API is not running", "Set http.api to on: tondo up")
         place = (cluster.http, key.read_text().strip())
-    path = connect(*place).ask("POST", "/tickets")["path"]
-    return f"{place[0].rstrip('/')}{path}"
+    ticket: ConsoleTicket = connect(*place).ask("POST", "/tickets")
+    return f"{place[0].rstrip('/')}{ticket['path']}"

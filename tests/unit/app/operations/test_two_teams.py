@@ -329,7 +329,13 @@ class Dashboard:
     def __init__(self) -> None:
         self.changes: list[str] = []
         self._jobs = {
-            f"{team}-job": {"submission_id": f"{team}-job", "metadata": {jobs.PROJECT: team}}
+            f"{team}-job": {
+                "type": "SUBMISSION",
+                "status": "RUNNING",
+                "entrypoint": "true",
+                "submission_id": f"{team}-job",
+                "metadata": {jobs.PROJECT: team},
+            }
             for team in (FIRST, TEAM, LAST)
         }
 
