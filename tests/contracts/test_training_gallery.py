@@ -33,8 +33,10 @@ from tondo.training.gallery import (
     aliases_of,
     having,
 )
-from tondo.training.gallery.database import Database
+from tondo.training.gallery.database import Database, DialectSql
 from tondo.training.gallery.sql import SqlGallery
+
+NO_TABLES = DialectSql(sqlite="SELECT 1", postgres="SELECT 1")
 
 
 @pytest.fixture
@@ -345,7 +347,7 @@ def test_storage_refuses_to_change_the_past(
         gallery.create(draft())
         gallery.move_alias(FAMILY, "champion", 1, None)
     with pytest.raises((sqlite3.IntegrityError, psycopg.Error), match="append-only"):
-        database.writer("SELECT 1", "a test", lambda db: db.execute(f"DELETE FROM {table}"))
+        database.writer(NO_TABLES, "a test", lambda db: db.execute(f"DELETE FROM {table}"))
 
 
 TAMPERING = [
@@ -410,7 +412,7 @@ def kill_at(sql):
     if sql.startswith(statement):
         os.kill(os.getpid(), signal.SIGKILL)
 
-gallery._db.set_trace_callback(kill_at)
+gallery._db.driver.set_trace_callback(kill_at)
 print(gallery.create(draft).version, flush=True)
 """
 
