@@ -13,9 +13,9 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.audit.results import ChangeFeedPage, WatchedChange
 from tondo.app.audit.service.log import START, changes_since
+from tondo.app.audit.service.visibility import as_seen_by
 from tondo.app.installation.audit_log.entries import ACCESS, REFUSED
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import visible
 from tondo.app.operations.subjects import homes_in

@@ -4,23 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from copy import copy
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.audit.results import AuditLogEntry
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.names import STORED
 from tondo.app.catalog.run_status import CANCELLED
 from tondo.app.errors import TondoError
-from tondo.app.installation.audit_log.entries import DONE, DRY_RUN, FAILED, UNSUCCESSFUL
+from tondo.app.installation.audit_log.entries import DONE, DRY_RUN, FAILED
 from tondo.app.installation.audit_log.record import PLATFORM
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.permissions import without_names
 
-Entry = TypeVar("Entry", bound=AuditLogEntry)
 _KINDS = {
     "deployment": "Deployment",
     "experiment": "Experiment",
@@ -86,15 +81,6 @@ def outcome_in(operation: str, body: BaseModel | None, result: Any) -> tuple[str
     if problems := [row["problem"] for row in rows if row.get("problem")]:
         return FAILED, f"{len(problems)} of {len(rows)} failed: {problems[0]}"
     return DONE, ""
-
-
-def as_seen_by(who: Identity, row: Entry) -> Entry:
-    """A row of the audit log without error texts that may name projects hidden from the caller."""
-    if row["outcome"] not in UNSUCCESSFUL or who.may(Role.VIEWER, EVERYWHERE):
-        return row
-    redacted = copy(row)
-    redacted["reason"] = without_names(row["reason"]) if row["actor"] == who.name else ""
-    return redacted
 
 
 def _short(value: Any) -> str:

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import re
+from copy import copy
+from typing import TypeVar
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.audit.results import AuditLogEntry
 from tondo.app.catalog.ownership import OwnershipHistory
 from tondo.app.control.service import KEY
+from tondo.app.installation.audit_log.entries import UNSUCCESSFUL
 from tondo.app.installation.audit_log.record import MLFLOW
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.audit_entries import as_seen_by
+from tondo.app.operations.permissions import without_names
 from tondo.app.runs.service.request import family_of
 from tondo.app.times import read_moment
 from tondo.serving.web.project_keys import project_of_key
 
+Entry = TypeVar("Entry", bound=AuditLogEntry)
 _BY_ACTOR = ("Job/", f"{KEY}/", "Prompt/", "Work/")
 """Subjects that may not say which project they are in. Callers see their own such entries."""
 _REQUEST = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
@@ -50,6 +54,15 @@ def visible_entries(
         return bool(project) and who.may(role, project)
 
     return [as_seen_by(who, entry) for entry in entries if is_visible(entry)]
+
+
+def as_seen_by(who: Identity, row: Entry) -> Entry:
+    """A row of the audit log without error texts that may name projects hidden from the caller."""
+    if row["outcome"] not in UNSUCCESSFUL or who.may(Role.VIEWER, EVERYWHERE):
+        return row
+    redacted = copy(row)
+    redacted["reason"] = without_names(row["reason"]) if row["actor"] == who.name else ""
+    return redacted
 
 
 def _project_of(history: OwnershipHistory, subject: str, at: int) -> str:
