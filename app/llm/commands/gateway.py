@@ -236,10 +236,10 @@ def list_keys(output: OutputOption = Output.table) -> None:
     """List the keys, without their text."""
     columns: Columns[ListedLlmKey] = {
         "NAME": lambda row: row["name"],
-        "PROJECT": lambda row: row["project"],
-        "MODELS": lambda row: ",".join(row["models"]),
+        "PROJECT": lambda row: row.get("project", "default"),
+        "MODELS": lambda row: ",".join(row.get("models", ["*"])),
         "SCOPES": lambda row: ",".join(row.get("scopes", ["*"])),
-        "USD/MONTH": lambda row: row["usd_per_month"] or "-",
+        "USD/MONTH": lambda row: row.get("usd_per_month") or "-",
         "SHA256": lambda row: row["sha256"][:12],
     }
     none = "There are no keys. Create one with: tondo llm keys create NAME"

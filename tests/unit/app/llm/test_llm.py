@@ -53,6 +53,16 @@ def test_keys(tondo_home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     said(capsys, "keys", "revoke", "robin", code=1)
 
 
+def test_a_key_without_optional_fields_is_listed(
+    tondo_home: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The gateway accepts an entry that has only a name and a digest."""
+    said(capsys, "init")
+    (tondo_home / "llm/keys.json").write_text(json.dumps([{"name": "ci", "sha256": "a" * 64}]))
+    row = said(capsys, "keys", "list").splitlines()[1]
+    assert row.split() == ["ci", "default", "*", "*", "-", "a" * 12]
+
+
 @pytest.mark.parametrize("command", [("start",), ("test-policy", "p", "gateway.yaml")])
 def test_a_policy_without_its_model(
     tondo_home: Path,
