@@ -6,9 +6,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any
 
 from tondo.app.api.recent_metrics import Labels, Line
+from tondo.app.diagnostics.service.dashboards import MetricDescription
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.app.slo.service.ledger import SPAN
 from tondo.features.durations import MINUTE
@@ -86,7 +86,9 @@ def levels(course: Sequence[tuple[int, Counts]], now: int) -> list[Chart]:
     return [chart for chart in drawn if chart is not None]
 
 
-def panels(metrics: Mapping[str, Any], lines: Mapping[str, Sequence[Line]]) -> Iterator[Chart]:
+def panels(
+    metrics: Mapping[str, MetricDescription], lines: Mapping[str, Sequence[Line]]
+) -> Iterator[Chart]:
     """A chart for each of these metrics that has data."""
     for name, about in metrics.items():
         unit, scale = _UNITS.get(about["unit"], (about["unit"], 1.0))

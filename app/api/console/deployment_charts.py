@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any
 
 import numpy as np
 
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.api.console.charts import levels, over_time
 from tondo.app.api.recent_metrics import Line
+from tondo.app.catalog.results import ResourceEvent
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import PHASE
 from tondo.app.errors import NotFound
@@ -24,13 +24,16 @@ from tondo.serving.monitoring.input_counts import counted_histogram, histogram_i
 from tondo.training.evaluation_page.charts import Chart, Mark
 from tondo.training.package import Bins, load_package
 
-Data = dict[str, Any]
 _SHOWN, _CHECKED = DAY, 30 * DAY
 """How far back the charts go: those of requests, and that of drift."""
 
 
 def course_of(
-    platform: Platform, name: str, spec: DeploymentSpec, versions: Iterable[int], events: list[Data]
+    platform: Platform,
+    name: str,
+    spec: DeploymentSpec,
+    versions: Iterable[int],
+    events: list[ResourceEvent],
 ) -> list[Chart]:
     """The charts of a deployment that has served these versions lately."""
     now = platform.clock.now()
@@ -95,7 +98,7 @@ def _drift(platform: Platform, monitor: str, since: int) -> Line:
     return Line((monitor,), tuple(point for point in points if point[0] >= since))
 
 
-def _rollouts(events: Iterable[Data]) -> Iterator[Mark]:
+def _rollouts(events: Iterable[ResourceEvent]) -> Iterator[Mark]:
     for event in events:
         if event["action"] == PHASE:
             yield Mark(read_moment(event["at"]) / MINUTE, f"{event['from']} → {event['to']}")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
-Data = Mapping[str, Any]
+from tondo.app.discovery.results import LineageGraph, LineageLink, LineageNode
+
 _WIDE, _GAP, _HIGH, _MARGIN = 140, 24, 44, 24
 """The width of a column, the space between two, the height of a line, and that of the titles."""
 _MOST = 40
@@ -49,9 +49,9 @@ class Picture:
     box_width = _WIDE
 
 
-def picture_of(graph: Data) -> Picture:
+def picture_of(graph: LineageGraph) -> Picture:
     """Places what is connected side by side, so that few lines cross."""
-    columns: defaultdict[int, list[Data]] = defaultdict(list)
+    columns: defaultdict[int, list[LineageNode]] = defaultdict(list)
     for each in graph["things"]:
         columns[each["depth"]].append(each)
     order = [columns[depth] for depth in sorted(columns)]
@@ -78,7 +78,7 @@ def picture_of(graph: Data) -> Picture:
     return Picture(width, _MARGIN + rows * _HIGH, tuple(boxes.values()), lines, left_out)
 
 
-def _untangle(columns: Sequence[list[Data]], links: Sequence[Data]) -> None:
+def _untangle(columns: Sequence[list[LineageNode]], links: Sequence[LineageLink]) -> None:
     """Sorts each column by the mean place of what its things are connected with."""
     near = defaultdict(list)
     for link in links:

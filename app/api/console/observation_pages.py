@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from fastapi import Request
 from fastapi.responses import HTMLResponse
+from typing_extensions import TypedDict
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.console.charts import over_time, panels
@@ -26,13 +25,20 @@ from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm import operations as llm_operations
 from tondo.app.monitoring import routes as monitoring_routes
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data
 from tondo.app.streams import routes as stream_routes
+from tondo.app.streams.results import StreamedSource
+from tondo.training.evaluation_page.charts import Chart
 
 routes = Routes("Console")
 _PAGE = 50
 _LLM = "GenAI Gateway"
 _LAG, _BACKLOG = "tondo_stream_lag_seconds", "tondo_stream_backlog_events"
+
+
+class _StreamSummary(TypedDict):
+    phase: str
+    waiting: int
+    lag: float | None
 
 
 @routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -125,7 +131,7 @@ def lineage(platform: Installed, who: Caller, of: str) -> HTMLResponse:
     return page("lineage", who, **found, picture=picture_of(found))
 
 
-def charts_of(request: Request, platform: Platform, group: str, who: Identity) -> list[Any]:
+def charts_of(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
     """The charts of a group of metrics."""
     recent: RecentMetrics = request.app.state.metrics
     by = 1 if group == _LLM else 0  # one slow provider must not hide among the others
@@ -134,7 +140,7 @@ def charts_of(request: Request, platform: Platform, group: str, who: Identity) -
     return list(panels({name: metrics[name] for name in metrics if name in lines}, lines))
 
 
-def _together(stream: Data) -> Data:
+def _together(stream: StreamedSource) -> _StreamSummary:
     """The state of a stream: that of its partition which is furthest behind."""
     states = [each["state"] for each in stream["partitions"]]
     known = [state for state in states if state is not None]

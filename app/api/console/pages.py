@@ -18,6 +18,7 @@ from tondo.app.api.console.rendering import HERE, page
 from tondo.app.api.listing import page_of
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.audit.results import ProjectAuditEntry
 from tondo.app.audit.service.log import latest
 from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.documents import document_of
@@ -36,15 +37,17 @@ from tondo.app.experiments import operations as experiment_operations
 from tondo.app.experiments.service.page import report_page
 from tondo.app.installation.compose import Platform
 from tondo.app.models import operations as model_operations
+from tondo.app.models.results import ModelRecord, ModelSearchHit, ModelSources
 from tondo.app.models.service.versions import on_record
 from tondo.app.monitoring import routes as monitoring_routes
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data, seen
+from tondo.app.operations.permissions import seen
 from tondo.app.operations.subjects import families_in, family_home, homes_in
 from tondo.app.resources.operations import own_events
 from tondo.app.runs.operations import list_runs
 from tondo.app.slo.policy.service_levels import RECENT, percent
 from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.streams.results import DeadLetterReason
 from tondo.app.streams.service.overview import dead_letters
 from tondo.features.definitions.sources import Source
 from tondo.training.evaluation_page.charts import Chart
@@ -115,7 +118,7 @@ def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLRespons
         events = own_events(who, history_of(catalog, "Deployment", deployment))
     spec, name = DeploymentSpec.model_validate(stored.resource.spec), stored.resource.name
     rollout = deployment_operations.rollout(platform, who, deployment)
-    versions = {rollout["current"], rollout["candidate"]} - {None}
+    versions = {each for each in (rollout["current"], rollout["candidate"]) if each is not None}
     return page(
         "deployment",
         who,
@@ -132,7 +135,7 @@ def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLRespons
 @routes.add("GET", "/models", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def models(platform: Installed, who: Caller, find: str = "", after: str = "") -> HTMLResponse:
     """Model versions, by conditions such as ``auc>0.7``."""
-    rows, problem = list[Data](), ""
+    rows, problem = list[ModelSearchHit](), ""
     try:
         rows = model_operations.search(platform, who, find.split(), "", after, _PAGE + 1)
     except (BadInput, NotFound) as error:
@@ -180,22 +183,30 @@ def features(
     found = discovery_operations.search_features(platform, who, text, offset=offset, limit=_PAGE)
     end = offset + _PAGE
     following = end if found["total"] > end else 0
-    about = {"rows": found["features"], "total": found["total"], "text": text}
-    return page("features", who, **about, next=following)
+    return page(
+        "features", who, rows=found["features"], total=found["total"], text=text, next=following
+    )
 
 
 @routes.add("GET", "/features/{view}", Role.VIEWER, response_class=HTMLResponse)
 def feature(platform: Installed, who: Caller, view: str) -> HTMLResponse:
     """One feature view: meanings, distributions, lineage, and who would notice a change."""
-    found = {"statistics": None, "entity": None, **discovery_routes.show_view(platform, who, view)}
-    measured = (found["statistics"] or {}).get("features", ())
-    line = discovery_routes.lineage(platform, who, f"feature/{view}:*")
-    about = {"measured": {each["feature"]: each for each in measured}, "of": line["of"]}
-    about["reasons"] = _set_aside(platform, who, (found.get("source") or {}).get("name", ""))
-    return page("feature", who, **found, **about, picture=picture_of(line))
+    description = discovery_routes.show_view(platform, who, view)
+    statistics = description["statistics"]["features"] if "statistics" in description else []
+    graph = discovery_routes.lineage(platform, who, f"feature/{view}:*")
+    source = description.get("source")
+    return page(
+        "feature",
+        who,
+        **{"statistics": None, "entity": None, **description},
+        measured={each["feature"]: each for each in statistics},
+        of=graph["of"],
+        reasons=_set_aside(platform, who, source["name"]) if isinstance(source, dict) else [],
+        picture=picture_of(graph),
+    )
 
 
-def _set_aside(platform: Platform, who: Identity, source: str) -> list[Data]:
+def _set_aside(platform: Platform, who: Identity, source: str) -> list[DeadLetterReason]:
     """Why rows of a source are no events, for those who may see its values."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
@@ -262,8 +273,16 @@ def prediction(
         found = deployment_operations.explain_prediction(platform, who, id, of) if record else None
     except TondoError as error:
         doubt = error.what
-    about = {"id": id, "record": record, "found": found, "problem": problem, "doubt": doubt}
-    return page("prediction", who, **about, is_recomputed=recompute)
+    return page(
+        "prediction",
+        who,
+        id=id,
+        record=record,
+        found=found,
+        problem=problem,
+        doubt=doubt,
+        is_recomputed=recompute,
+    )
 
 
 @routes.get("/live.js", response_class=FileResponse)
@@ -303,11 +322,11 @@ def _answers(request: Request, platform: Platform) -> list[Chart]:
     return [chart for chart in drawn if chart is not None][:_CHARTS]
 
 
-def _changes(platform: Platform, who: Identity, limit: int) -> list[Data]:
+def _changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAuditEntry]:
     """The latest changes in projects that the caller may see, judged by the time of the change."""
     home, sees_all = homes_in(platform), who.may(Role.VIEWER, EVERYWHERE)
 
-    def is_seen(row: Data) -> bool:
+    def is_seen(row: ProjectAuditEntry) -> bool:
         return sees_all or who.may(Role.VIEWER, row["project"] or home(row["subject"]))
 
     return latest(platform, limit, is_seen)
@@ -331,7 +350,7 @@ def _champion(platform: Platform, family: str) -> str:
     return f"{family}:{moves[-1]['to']}" if moves and moves[-1]["to"] else ""
 
 
-def _origin(line: Data, version: Data) -> dict[str, str]:
+def _origin(line: ModelSources, version: ModelRecord) -> dict[str, str]:
     parameters = ", ".join(f"{n} {v}" for n, v in line["parameters"].items() if n not in ENDS)
     found = {
         "run": line["run_id"],
