@@ -25,7 +25,7 @@ class DriftCell(TypedDict):
 
     until: str
     strength: float | None
-    hasPsi: bool
+    has_psi: bool
     psi: float | None
     drifted: bool
 
@@ -34,7 +34,7 @@ class DriftRow(ColumnDrift):
     """A column's latest result, with its history in ``course``."""
 
     strength: float | None
-    hasPsi: bool
+    has_psi: bool
     course: list[DriftCell]
 
 
@@ -73,12 +73,12 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
         {
             **each,
             "strength": _strength(each),
-            "hasPsi": _has_psi(each),
+            "has_psi": _has_psi(each),
             "course": [
                 {
                     "until": result["until"],
                     "strength": _strength(found),
-                    "hasPsi": _has_psi(found),
+                    "has_psi": _has_psi(found),
                     "psi": found["psi"] if found else None,
                     "drifted": found is not None and found["drifted"],
                 }
