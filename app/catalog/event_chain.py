@@ -9,6 +9,7 @@ from typing import Any
 
 import orjson
 
+from tondo.app.catalog.schema import RESOURCE_BYTES
 from tondo.app.errors import DamagedData
 from tondo.training.gallery.audit import AuditEntry, next_entry, verify_chain
 from tondo.training.gallery.database import Connection
@@ -57,7 +58,7 @@ def append(
         data={"generation": generation, "data": data},
     )
     values = (entry.position, at, kind, name, action, actor, generation, orjson.dumps(data))
-    query = "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+    query = "INSERT INTO events VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)"
     db.execute(query, (*values, entry.previous, entry.hash))
 
 
@@ -66,7 +67,7 @@ def upgrade(db: Connection, now: int) -> None:
 
     One more event ends them, with the digests of all resources as they are now.
     """
-    if db.execute("PRAGMA user_version").fetchone()[0] >= FORMAT:
+    if db.format_version() >= FORMAT:
         return
     if not _is_chained(db):
         db.execute("ALTER TABLE events ADD COLUMN previous TEXT")
@@ -77,11 +78,11 @@ def upgrade(db: Connection, now: int) -> None:
             last = next_entry(
                 last, at=e.at, actor=e.actor, action=e.action, subject=e.subject, data=e.data
             )
-            query = "UPDATE events SET previous = ?, hash = ? WHERE position = ?"
+            query = "UPDATE events SET previous = $1, hash = $2 WHERE position = $3"
             db.execute(query, (last.previous, last.hash, e.position))
         data = {"resources": _digests(db)}
         append(db, "Catalog", "events", at=now, action=SEAL, actor="", generation=0, data=data)
-    db.execute(f"PRAGMA user_version = {FORMAT}")
+    db.set_format_version(FORMAT)
 
 
 def verify(db: Connection) -> Verified:
@@ -99,7 +100,7 @@ def verify(db: Connection) -> Verified:
     for address in sorted(recorded.keys() | stored.keys()):
         if recorded.get(address) != stored.get(address):
             raise DamagedData(f"{address} is not as the audit log recorded it", _RESTORE)
-    seal = db.execute("SELECT max(at) FROM events WHERE action = ?", (SEAL,)).fetchone()
+    seal = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
     return Verified(count, seal[0] or 0)
 
 
@@ -128,7 +129,7 @@ def _recorded(db: Connection) -> dict[str, str]:
 
 
 def _digests(db: Connection) -> dict[str, str]:
-    rows = db.execute("SELECT kind || '/' || name, CAST(resource AS BLOB) FROM resources")
+    rows = db.execute(f"SELECT kind || '/' || name, {RESOURCE_BYTES[db.dialect]} FROM resources")
     return {address: digest(resource) for address, resource in rows}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 from uuid import uuid4
@@ -14,9 +14,9 @@ import psycopg
 from psycopg import pq
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.installation.postgres_dialect import FOUNDATION, spelled
+from tondo.app.installation.postgres_dialect import FOUNDATION
 from tondo.app.installation.postgres_link import Link, connected, lent
-from tondo.training.gallery.database import Connection, Database, Rows, Upgrade, transaction
+from tondo.training.gallery.database import Connection, Database, DialectSql, Rows, Upgrade
 from tondo.training.gallery.database_file import empty_tables
 
 _TAKEOVER_S = 9.0
@@ -51,16 +51,16 @@ class PostgresSchema(Database):
                     self._seen.append(True)
         return bool(self._seen)
 
-    def reader(self, schema: str) -> Connection:
+    def reader(self, schema: DialectSql) -> Connection:
         return _Session(self) if self.exists() else empty_tables(schema)
 
-    def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
+    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
         db = _OnlyWriter(self)
         try:
-            with transaction(db):
+            with db.transaction():
                 if not _is_created(db):
-                    db.run(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}".encode())
-                db.run(spelled(schema))
+                    db.execute(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}")
+                db.execute(schema["postgres"])
                 upgrade(db)
                 db.begin_term(f"{who} (process {os.getpid()} on {socket.gethostname()})")
         except BaseException:
@@ -102,6 +102,7 @@ def _is_created(db: Connection) -> bool:
 class _Session(Connection):
     """Connects again after an outage, but never within a transaction."""
 
+    dialect = "postgres"
     _may_write = False
 
     def __init__(self, place: PostgresSchema) -> None:
@@ -118,35 +119,49 @@ class _Session(Connection):
         return self._is_inside  # also if its session was lost
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
-        """Runs a statement that is written for SQLite."""
-        if sql == "BEGIN IMMEDIATE" and not self._may_write:
-            raise Unavailable(f"{self._place} was opened only to read")
-        try:
-            cursor = self._ask(lambda link: link.execute(spelled(sql), values))
-        finally:
-            if sql in ("COMMIT", "ROLLBACK"):
-                self._is_inside = False
-        if sql.startswith("BEGIN"):
-            self._is_inside = True
-        return cursor
+        return self._ask(lambda link: link.execute(sql.encode(), values))
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> psycopg.Cursor[Any]:
         values = list(rows)
 
         def ask(link: Link) -> psycopg.Cursor[Any]:
             cursor = link.cursor()
-            cursor.executemany(spelled(sql), values)
+            cursor.executemany(sql.encode(), values)
             return cursor
 
         return self._ask(ask)
 
-    def run(self, script: bytes) -> None:
-        """Runs a script that is written for PostgreSQL."""
-        self._ask(lambda link: link.execute(script))
+    def transaction(self) -> AbstractContextManager[None]:
+        raise Unavailable(f"{self._place} was opened only to read")
+
+    @contextmanager
+    def snapshot(self) -> Iterator[None]:
+        self._begin("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        try:
+            yield
+        finally:
+            self._end("ROLLBACK")
+
+    def format_version(self) -> int:
+        return int(_only(self.execute("SELECT format FROM about")))
+
+    def set_format_version(self, version: int) -> None:
+        self.execute("UPDATE about SET format = $1", (version,))
 
     def close(self) -> None:
         """Gives the connection back."""
         self._place.give_back(self._link)
+
+    def _begin(self, sql: str) -> psycopg.Cursor[Any]:
+        cursor = self.execute(sql)
+        self._is_inside = True  # set afterwards, so that BEGIN itself can reconnect
+        return cursor
+
+    def _end(self, sql: str) -> None:
+        try:
+            self.execute(sql)
+        finally:
+            self._is_inside = False
 
     def _ask(self, ask: Callable[[Link], _Result]) -> _Result:
         with _errors():
@@ -177,16 +192,22 @@ class _OnlyWriter(_Session):
         self._mark = uuid4().hex
         super().__init__(place)
 
-    def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
-        cursor = super().execute(sql, values)
-        if sql == "BEGIN IMMEDIATE" and cursor.nextset() and _only(cursor) != self._mark:
-            super().execute("ROLLBACK")
-            raise lent()
-        return cursor
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        # Sending both statements together saves a round trip.
+        cursor = self._begin("BEGIN; SELECT current_setting('tondo.writer', true)")
+        try:
+            if cursor.nextset() and _only(cursor) != self._mark:
+                raise lent()
+            yield
+        except BaseException:
+            self._end("ROLLBACK")
+            raise
+        self._end("COMMIT")
 
     def begin_term(self, who: str) -> None:
         """Says who writes from now on."""
-        query = "UPDATE about SET term = term + 1, writer = ? RETURNING term"
+        query = "UPDATE about SET term = term + 1, writer = $1 RETURNING term"
         self._term = _only(self.execute(query, (who,)))
 
     def close(self) -> None:

@@ -17,7 +17,7 @@ import psycopg
 import pytest
 
 from tests.conftest import MakeDatabase
-from tests.support.databases import change
+from tests.support.databases import NO_TABLES, change
 from tests.support.paths import ROOT
 from tests.support.training.gallery import FAMILY, draft
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
@@ -345,7 +345,7 @@ def test_storage_refuses_to_change_the_past(
         gallery.create(draft())
         gallery.move_alias(FAMILY, "champion", 1, None)
     with pytest.raises((sqlite3.IntegrityError, psycopg.Error), match="append-only"):
-        database.writer("SELECT 1", "a test", lambda db: db.execute(f"DELETE FROM {table}"))
+        database.writer(NO_TABLES, "a test", lambda db: db.execute(f"DELETE FROM {table}"))
 
 
 TAMPERING = [
@@ -410,7 +410,7 @@ def kill_at(sql):
     if sql.startswith(statement):
         os.kill(os.getpid(), signal.SIGKILL)
 
-gallery._db.set_trace_callback(kill_at)
+gallery._db.driver.set_trace_callback(kill_at)
 print(gallery.create(draft).version, flush=True)
 """
 

@@ -8,9 +8,11 @@ from contextlib import closing
 import psycopg
 
 from tondo.app.installation.postgres import PostgresSchema
-from tondo.app.installation.postgres_dialect import spelled
-from tondo.training.gallery.database import Database
+from tondo.training.gallery.database import Database, DialectSql
 from tondo.training.gallery.database_file import SqliteFile
+
+NO_TABLES = DialectSql(sqlite="SELECT 1", postgres="SELECT 1")
+"""A schema that creates nothing, for connecting without a store."""
 
 
 def change(place: Database, statement: str) -> int:
@@ -27,4 +29,4 @@ def change(place: Database, statement: str) -> int:
         names = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
         for (name,) in server.execute(names).fetchall():
             server.execute(f"ALTER TABLE {name} DISABLE TRIGGER USER".encode())
-        return server.execute(spelled(statement), ()).rowcount
+        return server.execute(statement.encode()).rowcount

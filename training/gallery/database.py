@@ -1,15 +1,25 @@
-"""The port to the database of a store: a SQLite file, or a server that takes the same SQL."""
+"""The port to the database of a store: a SQLite file or a PostgreSQL schema."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from typing import Any, Protocol
+from contextlib import AbstractContextManager
+from typing import Any, Literal, Protocol, TypedDict
 
 from tondo.features.errors import Conflict
+from tondo.training.gallery.placeholders import placeholders
 
 NO_LIMIT = 2**63 - 1
 """The ``LIMIT`` of a query for all rows."""
+
+Dialect = Literal["sqlite", "postgres"]
+
+
+class DialectSql(TypedDict):
+    """A script, statement or expression that is written separately for each database."""
+
+    sqlite: str
+    postgres: str
 
 
 class Rows(Protocol):
@@ -32,7 +42,10 @@ class Rows(Protocol):
 
 
 class Connection(Protocol):
-    """What stores use of ``sqlite3.Connection``; each statement outside a transaction is one."""
+    """A connection to a store's database. Outside a transaction, each statement autocommits."""
+
+    dialect: Dialect
+    """Selects the variant of a ``DialectSql`` to run on this connection."""
 
     @property
     def in_transaction(self) -> bool:
@@ -40,11 +53,27 @@ class Connection(Protocol):
         ...
 
     def execute(self, sql: str, values: Sequence[Any] = ..., /) -> Rows:
-        """Runs a statement. ``BEGIN IMMEDIATE`` begins to write, ``BEGIN`` reads a snapshot."""
+        """Runs a statement exactly as written, with ``values`` bound to ``$1``, ``$2``, ..."""
         ...
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Rows:
         """Runs a statement for each row."""
+        ...
+
+    def transaction(self) -> AbstractContextManager[None]:
+        """Commits the block atomically, or rolls it back on an error. Cannot be nested."""
+        ...
+
+    def snapshot(self) -> AbstractContextManager[None]:
+        """Runs the block in a read transaction that does not see concurrent writes."""
+        ...
+
+    def format_version(self) -> int:
+        """The version of the store's format, or 0 if none has been set."""
+        ...
+
+    def set_format_version(self, version: int) -> None:
+        """Records the version of the store's format as part of the current transaction."""
         ...
 
     def close(self) -> None:
@@ -62,11 +91,11 @@ class Database(Protocol):
         """Whether anything was ever written."""
         ...
 
-    def reader(self, schema: str) -> Connection:
+    def reader(self, schema: DialectSql) -> Connection:
         """A connection that only reads; it finds empty tables if nothing was ever written."""
         ...
 
-    def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
+    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
         """The connection of the only writer, after ``upgrade`` in a transaction.
 
         Raises Conflict with the name of the holder if there is another one.
@@ -92,30 +121,6 @@ def copy_store(source: Connection, target: Connection, record: str, tables: Iter
     for table in (record, *tables):
         rows = source.execute(f"SELECT * FROM {table}").fetchall()
         if rows:
-            marks = ", ".join("?" * len(rows[0]))
+            marks = placeholders(len(rows[0]))
             target.executemany(f"INSERT INTO {table} VALUES ({marks})", rows)
     return True
-
-
-@contextmanager
-def transaction(db: Connection) -> Iterator[None]:
-    """Commits the block atomically, or rolls it back on an error."""
-    db.execute("BEGIN IMMEDIATE")
-    try:
-        yield
-        db.execute("COMMIT")
-    except BaseException:
-        if db.in_transaction:
-            db.execute("ROLLBACK")
-        raise
-
-
-@contextmanager
-def snapshot(db: Connection) -> Iterator[None]:
-    """Hides from the block what others write meanwhile."""
-    db.execute("BEGIN")
-    try:
-        yield
-    finally:
-        if db.in_transaction:
-            db.execute("ROLLBACK")

@@ -21,14 +21,7 @@ from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Una
 from tondo.features.system.clock import Clock
 from tondo.training.gallery import index
 from tondo.training.gallery.audit import AuditEntry, next_entry, recorded_state, verify_chain
-from tondo.training.gallery.database import (
-    NO_LIMIT,
-    Connection,
-    Database,
-    copy_store,
-    snapshot,
-    transaction,
-)
+from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy_store
 from tondo.training.gallery.database_file import MemoryDatabase, database_at
 from tondo.training.gallery.model_version import (
     AliasMove,
@@ -39,7 +32,9 @@ from tondo.training.gallery.model_version import (
     from_data,
     to_data,
 )
+from tondo.training.gallery.placeholders import Parameters, placeholders
 from tondo.training.gallery.port import Audit, Gallery
+from tondo.training.gallery.schema import CONTENT_BYTES, SCHEMA, create_format_2_tables
 from tondo.training.gallery.search import FIELDS, Search, check_names, check_search
 
 _FORMAT = 2
@@ -50,56 +45,8 @@ _VERSIONS = """SELECT content,
         WHERE (l.family, l.version) = (v.family, v.version)),
     (SELECT at FROM pruned p WHERE (p.family, p.version) = (v.family, v.version))
 FROM versions v"""
-_ONE = "WHERE family = ? AND version = ?"
+_ONE = "WHERE family = $1 AND version = $2"
 _MOVES = "SELECT family, alias, target, previous, at, actor, reason FROM alias_moves"
-_TABLES = """
-CREATE TABLE IF NOT EXISTS versions (
-    family TEXT NOT NULL, version INTEGER NOT NULL, digest TEXT NOT NULL, run TEXT NOT NULL,
-    created_at INTEGER NOT NULL, content BLOB NOT NULL, PRIMARY KEY (family, version));
-CREATE UNIQUE INDEX IF NOT EXISTS versions_by_run ON versions (family, run) WHERE run != '';
-CREATE TABLE IF NOT EXISTS aliases (
-    family TEXT NOT NULL, alias TEXT NOT NULL, version INTEGER NOT NULL,
-    PRIMARY KEY (family, alias));
-CREATE TABLE IF NOT EXISTS alias_moves (
-    position INTEGER PRIMARY KEY, family TEXT NOT NULL, alias TEXT NOT NULL, target INTEGER,
-    previous INTEGER, at INTEGER NOT NULL, actor TEXT NOT NULL, reason TEXT NOT NULL);
-CREATE INDEX IF NOT EXISTS alias_moves_by_family ON alias_moves (family, alias, at);
-CREATE TABLE IF NOT EXISTS audit (
-    position INTEGER PRIMARY KEY, at INTEGER NOT NULL, actor TEXT NOT NULL, action TEXT NOT NULL,
-    subject TEXT NOT NULL, data BLOB NOT NULL, previous TEXT NOT NULL, hash TEXT NOT NULL);
-"""
-
-_INDEX = (
-    """CREATE TABLE {schema}.labels (
-    family TEXT NOT NULL, version INTEGER NOT NULL, name TEXT NOT NULL, value TEXT NOT NULL,
-    PRIMARY KEY (family, version, name)) WITHOUT ROWID""",
-    """CREATE TABLE {schema}.pruned (
-    family TEXT NOT NULL, version INTEGER NOT NULL, at INTEGER NOT NULL,
-    PRIMARY KEY (family, version)) WITHOUT ROWID""",
-    """CREATE TABLE {schema}.entries (
-    id INTEGER PRIMARY KEY, family TEXT NOT NULL, version INTEGER NOT NULL,
-    UNIQUE (family, version))""",
-    """CREATE TABLE {schema}.facts (
-    name TEXT NOT NULL, value NOT NULL, id INTEGER NOT NULL,
-    PRIMARY KEY (name, value, id)) WITHOUT ROWID""",
-    "CREATE INDEX {schema}.facts_by_version ON facts (id, name, value)",
-)
-"""The tables that format 2 has besides those of format 1."""
-_IMMUTABLE = ("versions", "alias_moves", "audit")
-_UNREAD = ("metrics", "lineage")
-"""The tables that earlier releases filled with what is also in the content of the versions."""
-_SCHEMA = "\n".join(
-    [
-        _TABLES,
-        *(
-            f"CREATE TRIGGER IF NOT EXISTS {table}_no_{change.lower()} BEFORE {change} ON {table} "
-            f"BEGIN SELECT RAISE(ABORT, '{table} is append-only'); END;"
-            for table in _IMMUTABLE
-            for change in ("UPDATE", "DELETE")
-        ),
-        *(f"DROP TABLE IF EXISTS {table};" for table in _UNREAD),
-    ]
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +89,7 @@ class SqlGallery(Gallery, Audit):
         self._mutex = threading.RLock()
         self._waiting = deque[_Waiting]()
         with self._errors():
-            self._db = self._reader() if read_only else self._place.writer(_SCHEMA, who, _upgrade)
+            self._db = self._reader() if read_only else self._place.writer(SCHEMA, who, _upgrade)
             self._is_indexed = _has_index(self._db)
 
     def __enter__(self) -> SqlGallery:
@@ -160,10 +107,9 @@ class SqlGallery(Gallery, Audit):
         if not self._place.exists():
             what = f"there is no model registry at {self._place}"
             raise NotFound(what, "Train a model: tondo train MODEL.")
-        db = self._place.reader(_SCHEMA)
+        db = self._place.reader(SCHEMA)
         if not _has_index(db):
-            for table in _INDEX:
-                db.execute(table.format(schema="temp"))
+            create_format_2_tables(db, read_only=True)
         return db
 
     def create(self, draft: ModelVersion) -> ModelVersion:
@@ -213,7 +159,7 @@ class SqlGallery(Gallery, Audit):
                 )
             versions.append(version)
         rows = [(v.family, v.version, v.digest, v.lineage.run_id, now, c) for v, c in new]
-        self._db.executemany("INSERT INTO versions VALUES (?, ?, ?, ?, ?, ?)", rows)
+        self._db.executemany("INSERT INTO versions VALUES ($1, $2, $3, $4, $5, $6)", rows)
         index.add(self._db, [version for version, _ in new])
         for version, content in new:
             # The digest of its content reveals a later change.
@@ -227,7 +173,7 @@ class SqlGallery(Gallery, Audit):
         """The latest version of each family that has one."""
         families = sorted({draft.family for draft in drafts})
         latest = "SELECT family, max(version) FROM versions"
-        query = f"{latest} WHERE family IN ({_marks(families)}) GROUP BY family"
+        query = f"{latest} WHERE family IN ({placeholders(len(families))}) GROUP BY family"
         return dict(self._db.execute(query, families).fetchall())
 
     def _of_runs(self, drafts: Iterable[ModelVersion]) -> dict[tuple[str, str], ModelVersion]:
@@ -236,8 +182,9 @@ class SqlGallery(Gallery, Audit):
         families = sorted({draft.family for draft in drafts})
         if not runs:
             return {}
-        chosen = f"family IN ({_marks(families)}) AND run IN ({_marks(runs)}) AND run != ''"
-        rows = self._db.execute(f"{_VERSIONS} WHERE {chosen}", [*families, *runs])
+        params = Parameters()
+        chosen = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*runs)})"
+        rows = self._db.execute(f"{_VERSIONS} WHERE {chosen} AND run != ''", params.values)
         return {(v.family, v.lineage.run_id): v for v in map(_version, rows)}
 
     def get(self, family: str, reference: int | str) -> ModelVersion:
@@ -256,7 +203,7 @@ class SqlGallery(Gallery, Audit):
         return tuple(_version(row) for row in rows if row is not None)
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
-        chosen, values = ("", ()) if family is None else ("WHERE family = ?", (family,))
+        chosen, values = ("", ()) if family is None else ("WHERE family = $1", (family,))
         with self._reading():
             rows = self._db.execute(f"{_VERSIONS} {chosen} ORDER BY family, version", values)
             return tuple(map(_version, rows))
@@ -287,7 +234,7 @@ class SqlGallery(Gallery, Audit):
             after = replace(before, labels={name: text for name, text in pairs if text is not None})
             self._db.execute(f"DELETE FROM labels {_ONE}", (family, version))
             rows = [(family, version, *pair) for pair in after.labels.items()]
-            self._db.executemany("INSERT INTO labels VALUES (?, ?, ?, ?)", rows)
+            self._db.executemany("INSERT INTO labels VALUES ($1, $2, $3, $4)", rows)
             self._enter(family, version)
             data = {"labels": dict(labels)}
             self._record(_Change(self._clock.now(), actor, "label", after.name, data))
@@ -304,7 +251,9 @@ class SqlGallery(Gallery, Audit):
                     )
                 if version.pruned_at is None:
                     now = self._clock.now()
-                    self._db.execute("INSERT INTO pruned VALUES (?, ?, ?)", (family, number, now))
+                    self._db.execute(
+                        "INSERT INTO pruned VALUES ($1, $2, $3)", (family, number, now)
+                    )
                     self._enter(family, number)
                     data = {"digest": version.digest}
                     self._record(_Change(now, actor, "prune", version.name, data))
@@ -350,11 +299,11 @@ class SqlGallery(Gallery, Audit):
 
     def history(self, family: str) -> tuple[AliasMove, ...]:
         with self._reading():
-            rows = self._db.execute(f"{_MOVES} WHERE family = ? ORDER BY position", (family,))
+            rows = self._db.execute(f"{_MOVES} WHERE family = $1 ORDER BY position", (family,))
             return tuple(AliasMove(*row) for row in rows)
 
     def entries(self, after: int = 0, limit: int | None = None) -> tuple[AuditEntry, ...]:
-        query = f"{_AUDIT} WHERE position > ? ORDER BY position LIMIT ?"
+        query = f"{_AUDIT} WHERE position > $1 ORDER BY position LIMIT $2"
         with self._reading():
             rows = self._db.execute(query, (after, NO_LIMIT if limit is None else limit))
             return tuple(_entry(row) for row in rows)
@@ -364,7 +313,7 @@ class SqlGallery(Gallery, Audit):
             return int(self._db.execute("SELECT max(position) FROM audit").fetchone()[0] or 0)
 
     def verify(self) -> int:
-        with self._reading(), snapshot(self._db):
+        with self._reading(), self._db.snapshot():
             entries = self.entries()
             count, recorded, stored = verify_chain(entries), recorded_state(entries), self._state()
         for kind, name in recorded.keys() | stored.keys():
@@ -378,7 +327,7 @@ class SqlGallery(Gallery, Audit):
     def _state(self) -> dict[tuple[str, Any], Any]:
         """What ``recorded_state`` says, as it is in the tables."""
         state: dict[tuple[str, Any], Any] = {}
-        query = "SELECT family, version, CAST(content AS BLOB) FROM versions"
+        query = f"SELECT family, version, {CONTENT_BYTES[self._db.dialect]} FROM versions"
         for family, number, content in self._db.execute(query):
             state["version", f"{family}:{number}"] = hashlib.sha256(content).hexdigest()
         for family, alias, number in self._db.execute("SELECT family, alias, version FROM aliases"):
@@ -400,12 +349,14 @@ class SqlGallery(Gallery, Audit):
 
     def _point(self, move: AliasMove) -> None:
         key = (move.family, move.alias)
-        self._db.execute("DELETE FROM aliases WHERE family = ? AND alias = ?", key)
+        self._db.execute("DELETE FROM aliases WHERE family = $1 AND alias = $2", key)
         if move.to is not None:
-            self._db.execute("INSERT INTO aliases VALUES (?, ?, ?)", (*key, move.to))
+            self._db.execute("INSERT INTO aliases VALUES ($1, $2, $3)", (*key, move.to))
         row = (*key, move.to, move.previous, move.at, move.actor, move.reason)
         next = "(SELECT coalesce(max(position), 0) + 1 FROM alias_moves)"
-        self._db.execute(f"INSERT INTO alias_moves VALUES ({next}, ?, ?, ?, ?, ?, ?, ?)", row)
+        self._db.execute(
+            f"INSERT INTO alias_moves VALUES ({next}, $1, $2, $3, $4, $5, $6, $7)", row
+        )
 
     def _record(self, *changes: _Change) -> None:
         """Adds changes to the audit."""
@@ -418,15 +369,15 @@ class SqlGallery(Gallery, Audit):
             content = orjson.dumps(c.data, option=orjson.OPT_SORT_KEYS)
             entry = (e.position, e.at, e.actor, e.action, e.subject, content)
             rows.append((*entry, e.previous, e.hash))
-        self._db.executemany("INSERT INTO audit VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+        self._db.executemany("INSERT INTO audit VALUES ($1, $2, $3, $4, $5, $6, $7, $8)", rows)
 
     def _alias(self, family: str, alias: str) -> int | None:
-        query = "SELECT version FROM aliases WHERE family = ? AND alias = ?"
+        query = "SELECT version FROM aliases WHERE family = $1 AND alias = $2"
         row = self._db.execute(query, (family, alias)).fetchone()
         return int(row[0]) if row else None
 
     def _unknown(self, family: str, reference: int | str) -> NotFound:
-        query = "SELECT count(*) FROM versions WHERE family = ?"
+        query = "SELECT count(*) FROM versions WHERE family = $1"
         (count,) = self._db.execute(query, (family,)).fetchone()
         if count:
             what = f"alias {reference!r}" if isinstance(reference, str) else f"version {reference}"
@@ -445,7 +396,7 @@ class SqlGallery(Gallery, Audit):
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
-        with self._mutex, self._errors(), transaction(self._db):
+        with self._mutex, self._errors(), self._db.transaction():
             yield
 
     @contextmanager
@@ -485,8 +436,8 @@ def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
             fill_index(db)
 
     who = "the copy of a registry"
-    with SqlGallery(source, clock, who=who), closing(source.reader(_SCHEMA)) as theirs:
-        target.writer(_SCHEMA, who, copy).close()
+    with SqlGallery(source, clock, who=who), closing(source.reader(SCHEMA)) as theirs:
+        target.writer(SCHEMA, who, copy).close()
 
 
 _COPIED = ("versions", "aliases", "alias_moves", "labels", "pruned")
@@ -496,14 +447,13 @@ _COPIED = ("versions", "aliases", "alias_moves", "labels", "pruned")
 def _upgrade(db: Connection) -> None:
     """Indexes the versions of a database of format 1."""
     if not _has_index(db):
-        for table in _INDEX:
-            db.execute(table.format(schema="main"))
+        create_format_2_tables(db)
         fill_index(db)
-        db.execute(f"PRAGMA user_version = {_FORMAT}")
+        db.set_format_version(_FORMAT)
 
 
 def _has_index(db: Connection) -> bool:
-    return bool(db.execute("PRAGMA user_version").fetchone()[0] >= _FORMAT)
+    return db.format_version() >= _FORMAT
 
 
 def fill_index(db: Connection) -> None:
@@ -529,11 +479,6 @@ def _check_labels(names: Iterable[str]) -> None:
 
 def _shown(version: int | None) -> str:
     return "unset" if version is None else f"version {version}"
-
-
-def _marks(values: Sequence[str]) -> str:
-    """A placeholder for each value."""
-    return ", ".join("?" * len(values))
 
 
 def _version(row: tuple[bytes, str, int | None]) -> ModelVersion:
