@@ -102,9 +102,7 @@ class DataMethods(Calls):
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
         work = partial(self._work, loading_operations.ingest, f"ingest {source}", source=source)
-        done: IngestResult = load_readable(
-            rows, lambda some: work(files={"rows": some}, request=request)
-        )
+        done = load_readable(rows, lambda some: work(files={"rows": some}, request=request))
         if not has_notes.get():  # a command prints these counts in its summary
             done["remarks"] = [*done.get("remarks", ()), *rejection_remarks(done)]
         return as_result(done)

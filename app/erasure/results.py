@@ -5,6 +5,8 @@ from typing import Literal, NotRequired, final
 
 from typing_extensions import TypedDict
 
+from tondo.app.backup.results import ErasedBackup
+
 
 class ErasurePlan(TypedDict):
     """What an erasure would affect; keys in ``undecided`` tables may be another entity's."""
@@ -52,15 +54,6 @@ class SkippedKeySearch(TypedDict):
 
     done: Literal[False]
     why: str
-
-
-class ErasedBackup(TypedDict):
-    """The outcome for a backup; ``rows`` is null if it was not cleaned, and ``left`` says why."""
-
-    backup: str
-    rows: int | None
-    left: str
-    digest: NotRequired[str]
 
 
 class ErasureHeader(TypedDict):

@@ -4,6 +4,8 @@ from typing import Any, NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.serving.results import ServedProvenance
+
 
 class MaterializedVersion(TypedDict):
     """A new online version of a view, with the rows available before ``cut`` (UTC µs).
@@ -35,26 +37,6 @@ class OutageSnapshot(TypedDict):
     keys: int
 
 
-class OnlineReadPosition(TypedDict):
-    """The online version that was read, its ``cut`` (UTC µs), and the stream's offsets."""
-
-    version: int
-    cut: int
-    offsets: list[int]
-
-
-class OnlineValueProvenance(TypedDict):
-    """Where a value came from; ``tier`` is the cache or store, or null if none was read."""
-
-    value: Any
-    state: str
-    substitute: str
-    at: str
-    position: OnlineReadPosition | None
-    tier: str | None
-    age_s: float | None
-
-
 class OfflineRead(TypedDict):
     """The snapshot of each table that was read, for a time that is no longer online."""
 
@@ -66,6 +48,6 @@ class OnlineValues(TypedDict):
 
     values: dict[str, Any]
     states: dict[str, str]
-    provenance: NotRequired[dict[str, OnlineValueProvenance]]
+    provenance: NotRequired[dict[str, ServedProvenance]]
     offline: NotRequired[OfflineRead]
     remarks: NotRequired[list[str]]
