@@ -5,6 +5,8 @@ from typing import Literal, NotRequired, final
 
 from typing_extensions import TypedDict
 
+from tondo.app.backup.results import ErasedBackup
+
 
 class ErasurePlan(TypedDict):
     """What an erasure would affect; keys in ``undecided`` tables may be another entity's."""
@@ -54,20 +56,9 @@ class SkippedKeySearch(TypedDict):
     why: str
 
 
-class ErasedBackup(TypedDict):
-    """The outcome for a backup; ``rows`` is null if it was not cleaned, and ``left`` says why."""
+class ErasureHeader(TypedDict):
+    """Who started an erasure, when, and for which entity."""
 
-    backup: str
-    rows: int | None
-    left: str
-    digest: NotRequired[str]
-
-
-class _State(TypedDict):
-    state: Literal["begun", "incomplete", "done"]
-
-
-class _Erasure(TypedDict):
     erasure: str
     entity: str
     key: str
@@ -77,13 +68,16 @@ class _Erasure(TypedDict):
 
 
 @final
-class UnfinishedErasure(_Erasure, _State):
+class UnfinishedErasure(ErasureHeader):
     """An erasure that is running or was interrupted; ``key`` is a salted hash."""
 
+    state: Literal["begun"]
 
-class ErasureFindings(_State):
+
+class ErasureFindings(TypedDict):
     """What an erasure removed, and what is ``left`` if it is not ``complete``."""
 
+    state: Literal["incomplete", "done"]
     complete: bool
     rows: int
     places: list[ErasedPlace]
@@ -95,18 +89,17 @@ class ErasureFindings(_State):
     outside: list[str]
     remains: NotRequired[list[str]]
     materializeAgain: NotRequired[list[str]]
-
-
-class ErasureProof(_Erasure, ErasureFindings):
-    """What an erasure removed and what is ``left``; ``key`` is a salted hash."""
-
     backups: NotRequired[list[ErasedBackup]]
+
+
+class ErasureProof(ErasureHeader, ErasureFindings):
+    """What an erasure removed and what is ``left``; ``key`` is a salted hash."""
 
 
 class ErasureResult(ErasureProof):
     """The proof of an erasure; ``nothingToDo`` is true if this run found no data."""
 
-    nothingToDo: bool
+    nothingToDo: NotRequired[bool]  # removed before the proof is stored
 
 
 ErasureRecord = ErasureProof | UnfinishedErasure
