@@ -1,0 +1,105 @@
+"""The plan and the proof of an erasure. Proofs from earlier releases lack some keys."""
+
+from collections.abc import Sequence
+from typing import Literal, NotRequired, final
+
+from typing_extensions import TypedDict
+
+from tondo.app.backup.results import ErasedBackup
+
+
+class ErasurePlan(TypedDict):
+    """What an erasure would affect; keys in ``undecided`` tables may be another entity's."""
+
+    entity: str
+    projects: list[str]
+    acrossProjects: bool
+    tables: list[str]
+    undecided: list[str]
+    predictionLogs: list[str]
+    trainingSets: list[str]
+    materializeAgain: list[str]
+
+
+class ErasedPlace(TypedDict):
+    """A cleaned table, log or store: files ``looked`` at, ``rows`` removed, ``bytes`` replaced."""
+
+    kind: str
+    name: str
+    how: str
+    looked: int
+    rows: int
+    bytes: int
+    projects: NotRequired[Sequence[str]]
+
+
+class ErasureRecheck(TypedDict):
+    """The second pass over all places, which should find no rows."""
+
+    places: int
+    rows: int
+
+
+class CompletedKeySearch(TypedDict):
+    """A byte-by-byte search for the erased key; ``found`` counts the files that may have it."""
+
+    done: Literal[True]
+    files: int
+    bytes: int
+    found: int
+
+
+class SkippedKeySearch(TypedDict):
+    """Why files were not searched for the erased key."""
+
+    done: Literal[False]
+    why: str
+
+
+class ErasureHeader(TypedDict):
+    """Who started an erasure, when, and for which entity."""
+
+    erasure: str
+    entity: str
+    key: str
+    by: str
+    at: str
+    projects: NotRequired[list[str]]
+
+
+@final
+class UnfinishedErasure(ErasureHeader):
+    """An erasure that is running or was interrupted; ``key`` is a salted hash."""
+
+    state: Literal["begun"]
+
+
+class ErasureFindings(TypedDict):
+    """What an erasure removed, and what is ``left`` if it is not ``complete``."""
+
+    state: Literal["incomplete", "done"]
+    complete: bool
+    rows: int
+    places: list[ErasedPlace]
+    lookedAgain: ErasureRecheck
+    searched: CompletedKeySearch | SkippedKeySearch
+    left: list[str]
+    undecided: NotRequired[list[str]]
+    related: NotRequired[list[str]]
+    outside: list[str]
+    remains: NotRequired[list[str]]
+    materializeAgain: NotRequired[list[str]]
+    backups: NotRequired[list[ErasedBackup]]
+
+
+class ErasureProof(ErasureHeader, ErasureFindings):
+    """What an erasure removed and what is ``left``; ``key`` is a salted hash."""
+
+
+class ErasureResult(ErasureProof):
+    """The proof of an erasure; ``nothingToDo`` is true if this run found no data."""
+
+    nothingToDo: NotRequired[bool]  # removed before the proof is stored
+
+
+ErasureRecord = ErasureProof | UnfinishedErasure
