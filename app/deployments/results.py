@@ -94,3 +94,13 @@ class PredictionExample(TypedDict):
     predict: str
     request: ExampleRequest
     remarks: NotRequired[list[str]]
+
+
+class AttentionItem(TypedDict):
+    """A resource or part of the platform that needs attention; ``since`` is null if unknown."""
+
+    kind: str
+    name: str
+    text: str
+    hint: str
+    since: str | None

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tondo.app.catalog.deployment_status import STEADY, progress_of
 from tondo.app.catalog.platform_parts import FRONT_DOOR, ONLINE_STORE, PREDICTORS
 from tondo.app.catalog.resources import Status
-from tondo.app.diagnostics.results.overview import AttentionItem
+from tondo.app.deployments.results import AttentionItem
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.app.slo.results import HealthState, ServiceLevels
 from tondo.features.durations import MINUTE

@@ -16,11 +16,8 @@ from tondo.app.diagnostics.commands.recent_traffic import between
 from tondo.app.terminal.output import brief, counted
 
 if TYPE_CHECKING:
-    from tondo.app.diagnostics.results.overview import (
-        AttentionItem,
-        DeploymentOverview,
-        PlatformOverview,
-    )
+    from tondo.app.deployments.results import AttentionItem
+    from tondo.app.diagnostics.results.overview import DeploymentOverview, PlatformOverview
     from tondo.app.streams.results import StreamedSource
 
 _WIDE = 1_000

@@ -6,7 +6,8 @@ from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.operations import alerts
 from tondo.app.catalog.documents import document_of
-from tondo.app.diagnostics.results.overview import AttentionItem, DeploymentSlo, PlatformOverview
+from tondo.app.deployments.results import AttentionItem
+from tondo.app.diagnostics.results.overview import DeploymentSlo, PlatformOverview
 from tondo.app.diagnostics.service.service_levels import service_levels, traffic
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation

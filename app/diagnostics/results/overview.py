@@ -2,6 +2,7 @@
 
 from typing_extensions import TypedDict
 
+from tondo.app.deployments.results import AttentionItem
 from tondo.app.monitoring.results.drift import SourceFreshness
 from tondo.app.slo.results import ServiceLevels
 from tondo.app.streams.results import StreamedSource
@@ -25,16 +26,6 @@ class DeploymentOverview(DeploymentSlo):
     """A deployment's service levels, and its ``traffic``, which is null if no replica has any."""
 
     traffic: ModelTraffic | None
-
-
-class AttentionItem(TypedDict):
-    """A resource or part of the platform that needs attention; ``since`` is null if unknown."""
-
-    kind: str
-    name: str
-    text: str
-    hint: str
-    since: str | None
 
 
 class PlatformOverview(TypedDict):

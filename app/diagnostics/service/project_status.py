@@ -9,7 +9,7 @@ from dataclasses import replace
 from tondo.app.access.hints import ASK_OPERATOR, hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import projects_by_subject
-from tondo.app.diagnostics.results.overview import AttentionItem
+from tondo.app.deployments.results import AttentionItem
 from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, Finding
 from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, Row
 from tondo.app.errors import TondoError
