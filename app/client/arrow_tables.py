@@ -27,6 +27,7 @@ from tondo.features.reading.files import omission_remarks
 from tondo.features.reading.names import plain
 
 if TYPE_CHECKING:
+    from tondo.app.data.results.loading import IngestResult
     from tondo.app.operations.declaring import AnyOperation
 
 
@@ -98,7 +99,7 @@ def with_added_columns(
     return restored(frame, read_arrow(out))
 
 
-def load_readable(rows: Any, load: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
+def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResult:
     """Has ``load`` ingest the rows, without columns in memory whose values have no one type.
 
     The report lists these as left out, and the files of folders that are not read. Raises BadInput
@@ -107,7 +108,9 @@ def load_readable(rows: Any, load: Callable[[Any], dict[str, Any]]) -> dict[str,
     if rows is None or paths_of(rows):
         # This is done by the caller, because files that are left out are not even uploaded.
         report, omissions = load(rows), [*omission_remarks(paths_of(rows))]
-        return report | ({"remarks": [*omissions, *report.get("remarks", ())]} if omissions else {})
+        if omissions:
+            report["remarks"] = [*omissions, *report.get("remarks", ())]
+        return report
     frame = read_frame(rows)
     problems = {column.name: column.problem for column in frame.columns if column.problem}
     readable = [with_views(column) for column in frame.columns if column.name not in problems]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.names import STORED
 from tondo.app.client.installation import Installation
-from tondo.app.client.results import Result
+from tondo.app.client.results import as_result
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform, open_platform
@@ -23,6 +23,7 @@ from tondo.features.values.frozen import ByValue
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
+    from tondo.app.audit.results import WatchedChange
     from tondo.app.catalog.resources import Resource
     from tondo.app.operations.declaring import AnyOperation
     from tondo.app.runs.results import FinishedRun
@@ -73,14 +74,14 @@ class Store(Installation):
         with progress("down") as advance:
             down(self._platform, advance)
 
-    def watch(self, since: str = "now") -> Iterator[Result]:
+    def watch(self, since: str = "now") -> Iterator[WatchedChange]:
         """Yields each change, and each failed or refused attempt, as it happens, without end.
 
         ``since`` is the ``token`` of an earlier change, after which it goes on, or ``start``.
         """
         from tondo.app.audit.service.log import follow
 
-        return map(Result, follow(self._platform, since))
+        return map(as_result, follow(self._platform, since))
 
     # Data
 

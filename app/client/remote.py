@@ -32,6 +32,7 @@ from tondo.features.offline.outputs import check_output
 from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
+    from tondo.app.audit.results import ChangeFeedPage, WatchedChange
     from tondo.app.runs.results import FinishedRun
     from tondo.features.definitions.views import FeatureView
 
@@ -113,10 +114,10 @@ class Remote(Installation):
         _, path, _, query = operation.request(**arguments)
         return self._connection.look(path, **query)
 
-    def watch(self, since: str = "now") -> Iterator[dict[str, Any]]:
+    def watch(self, since: str = "now") -> Iterator[WatchedChange]:
         """Gives each change after a token as soon as it happens; does not end."""
         while True:
-            news = self.ask("GET", "/changes", since=since, wait=_WAIT_S)
+            news: ChangeFeedPage = self.ask("GET", "/changes", since=since, wait=_WAIT_S)
             yield from news["changes"]
             since = news["next"]
 

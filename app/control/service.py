@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.dependents import dependents_of
@@ -40,6 +40,10 @@ from tondo.app.monitoring.policy.retraining import ACTED, WAITED, WATCHING
 from tondo.app.quotas.policy.resources import check_tiers
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
+
+if TYPE_CHECKING:
+    from tondo.app.deployments.results import UndoneRollout
+
 
 KEY = "Key"
 """The kind of an API key in the record of changes; the catalog has no such resources."""
@@ -162,7 +166,7 @@ class ControlService:
         data = {"order": order, "reason": reason}
         return document_of(self.catalog.order("Deployment", name, ordered, actor, data))
 
-    def undo_rollout(self, name: str, reason: str, actor: str = "") -> dict[str, int]:
+    def undo_rollout(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
         """Makes the version before the latest one the wanted one again, by its alias or number."""
         stored = self.catalog.get("Deployment", name)
         progress = progress_of(stored.status)
@@ -170,7 +174,7 @@ class ControlService:
         good = progress.previous if progress.target == progress.serving else progress.serving
         if good is None or progress.target is None:
             raise Conflict(f"Deployment/{name} has served no other version", "Nothing was changed.")
-        back = {"from": progress.target.version, "to": good.version}
+        back: UndoneRollout = {"from": progress.target.version, "to": good.version}
         ordered = {"order": "undo", "reason": reason}
         self.catalog.order("Deployment", name, lambda status, _: status, actor, ordered)
         if isinstance(spec.reference, str):

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
 from tondo.app.catalog.specs import DeploymentSpec
@@ -16,7 +16,6 @@ from tondo.app.operations.project_quotas import limited_by_path
 from tondo.app.operations.subjects import families_in, projects_of, subject_of
 from tondo.serving.errors import Forbidden
 
-Data = dict[str, Any]
 Row = TypeVar("Row")
 ANY_PROJECT = "any project"
 _CHECK_NAME = "Check the name, and that you have access to its project."

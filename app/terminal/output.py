@@ -6,7 +6,6 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from operator import itemgetter
 from typing import Annotated, Any, TypeVar
 
 import orjson
@@ -48,11 +47,6 @@ def show_one(data: Any, output: Output, text: Callable[[], str]) -> None:
         say(text())
     else:
         _show_data(data, output)
-
-
-def fields(*names: str) -> Columns[Any]:
-    """Columns that show fields as they are, under their names."""
-    return {name.upper(): itemgetter(name) for name in names}
 
 
 def say(text: str) -> None:

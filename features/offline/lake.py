@@ -268,7 +268,7 @@ Matcher: TypeAlias = Callable[[pa.Table], Any]
 OnStep: TypeAlias = Callable[[str], None]
 """Called with the name of each step of a long operation when the step begins."""
 
-Data: TypeAlias = pa.Table | Iterable[pa.Table]
+ArrowRows: TypeAlias = pa.Table | Iterable[pa.Table]
 """Rows to append: a table, or tables with the same columns that are written in order."""
 
 
@@ -283,7 +283,12 @@ class Lake(Protocol):
         ...
 
     def append(
-        self, name: str, data: Data, *, digest: str = "", summary: Mapping[str, str] | None = None
+        self,
+        name: str,
+        data: ArrowRows,
+        *,
+        digest: str = "",
+        summary: Mapping[str, str] | None = None,
     ) -> int:
         """Adds rows as one atomic snapshot and returns its id; readers see all of them or none.
 

@@ -16,8 +16,8 @@ from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import (
     AT,
     KIND,
+    ArrowRows,
     Condition,
-    Data,
     Erased,
     History,
     Matcher,
@@ -54,7 +54,7 @@ class _Table:
         latest = self.latest()
         return self.spec.schema.empty_table() if latest is None else self.snapshots[latest]
 
-    def conformed(self, data: Data) -> list[pa.Table]:
+    def conformed(self, data: ArrowRows) -> list[pa.Table]:
         tables = [data] if isinstance(data, pa.Table) else data
         return [self.spec.conform(table) for table in tables]
 
@@ -98,7 +98,12 @@ class MemoryLake:
                     current.snapshots[snapshot] = current.spec.conform(rows)
 
     def append(
-        self, name: str, data: Data, *, digest: str = "", summary: Mapping[str, str] | None = None
+        self,
+        name: str,
+        data: ArrowRows,
+        *,
+        digest: str = "",
+        summary: Mapping[str, str] | None = None,
     ) -> int:
         """Adds rows as one snapshot and returns its id; raises Conflict for a known digest."""
         table = self._table(name)
@@ -190,7 +195,7 @@ class MemoryLake:
         self,
         name: str,
         where: Sequence[Condition],
-        data: Data,
+        data: ArrowRows,
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,

@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict
 from tondo.features.offline.footprint import Footprint
-from tondo.features.offline.lake import MARK, Condition, Data, History, Lake, OnStep
+from tondo.features.offline.lake import MARK, ArrowRows, Condition, History, Lake, OnStep
 
 EXPIRED = f"{MARK}expired"
 """The summary key for the event time (UTC µs) before which rows were deleted; empty if none."""
@@ -111,7 +111,7 @@ class KeptLake(Lake, Protocol):
         self,
         name: str,
         where: Sequence[Condition],
-        data: Data,
+        data: ArrowRows,
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,

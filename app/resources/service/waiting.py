@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable
 
 from tondo.app.catalog.results import (
     ResourceDocument,
 )
+from tondo.app.diagnostics.results.status import ProcessStatus
 from tondo.app.diagnostics.service.status import is_leaving
 from tondo.app.errors import NotFound, Unavailable
 
@@ -36,7 +36,7 @@ def wait_for(
 
 def wait_until_deleted(
     look: Callable[[], ResourceDocument],
-    rows: Callable[[], Iterable[Mapping[str, Any]]],
+    rows: Callable[[], Iterable[ProcessStatus]],
     timeout_s: float,
 ) -> None:
     """Returns when a resource does not exist, and a deployment's model no longer answers.

@@ -13,13 +13,14 @@ from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, PAUSED, SH
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
+from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.load_remarks import left_out_remarks, rejection_remarks
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for
+from tondo.app.starter.results import ChampionScore, DeployedProject
 from tondo.features.values.naming import short_name
 from tondo.features.values.number_text import score_text
 
-Data = dict[str, Any]
 _STEADY_SECONDS = 120.0
 _IN_STAGES = (SHADOW, CANARY, PAUSED, INCONCLUSIVE)
 """A rollout may take days, during which the version before answers."""
@@ -40,7 +41,9 @@ class _Transcript:
                 self.remarks.append(remark)
 
 
-def deploy(installation: Store | Remote, project: Path, say: Callable[[str], None]) -> Data:
+def deploy(
+    installation: Store | Remote, project: Path, say: Callable[[str], None]
+) -> DeployedProject:
     """Applies a project, ingests its ``data`` folder, trains its models and serves them.
 
     Starts the platform if it is down on this machine. ``say`` gets the equivalent command of each
@@ -64,7 +67,7 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
     transcript.read(applied)
     names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _KINDS}
     loads = [_ingest(installation, project, source, transcript) for source in names["Source"]]
-    stale = [view for load in loads for view in load.get("toMaterialize", ())]
+    stale = [view for load in loads if load for view in load.get("toMaterialize", ())]
     tables = [load["table"] for load in loads if load]
     models = [_champion(installation, project, f, tables, transcript) for f in names["ModelFamily"]]
     served = [
@@ -98,12 +101,12 @@ _KINDS = ("Source", "ModelFamily", "Deployment")
 
 def _ingest(
     installation: Store | Remote, project: Path, source: str, transcript: _Transcript
-) -> Data:
-    """Loads what is new in ``data/SOURCE.*`` and ``data/SOURCE/``; empty without such files."""
+) -> IngestResult | None:
+    """Loads what is new in ``data/SOURCE.*`` and ``data/SOURCE/``; None without such files."""
     data, short = project / "data", short_name(source)
     files = sorted([*data.glob(f"{short}.*"), *data.glob(short)])
     if not files:
-        return {}
+        return None
     done = installation.ingest(source, files, sync=True)
     if done["nothingToDo"]:
         transcript.read(done)
@@ -120,7 +123,7 @@ def _champion(
     family: str,
     tables: list[str],
     transcript: _Transcript,
-) -> Data:
+) -> ChampionScore:
     """The champion of a family with its score. Trains one if there is none."""
     if not any(CHAMPION in version["aliases"] for version in installation.models(family)):
         _train(installation, project, family, transcript)

@@ -48,8 +48,8 @@ from tondo.features.offline.iceberg.tables import (
     spec_of,
 )
 from tondo.features.offline.lake import (
+    ArrowRows,
     Condition,
-    Data,
     Erased,
     History,
     Matcher,
@@ -170,7 +170,12 @@ class IcebergLake:
         return bool(len(fields))
 
     def append(
-        self, name: str, data: Data, *, digest: str = "", summary: Mapping[str, str] | None = None
+        self,
+        name: str,
+        data: ArrowRows,
+        *,
+        digest: str = "",
+        summary: Mapping[str, str] | None = None,
     ) -> int:
         """Adds rows as one snapshot, sorted and bucketed, and returns its id."""
         self._refuse_repeated(self._table(name), digest)
@@ -231,7 +236,7 @@ class IcebergLake:
         self,
         name: str,
         where: Sequence[Condition],
-        data: Data,
+        data: ArrowRows,
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
@@ -252,7 +257,7 @@ class IcebergLake:
         with self._locks.rewriting(name), telling(name):
             return expire(self._heads, self._locks, name, verdict, unfinished, told or _silent)
 
-    def stage(self, name: str, data: Data, write_id: uuid.UUID | None = None) -> StagedFiles:
+    def stage(self, name: str, data: ArrowRows, write_id: uuid.UUID | None = None) -> StagedFiles:
         """Writes rows to files that are not visible until they are committed.
 
         An iterable's tables are written one after another, so memory holds one of them.

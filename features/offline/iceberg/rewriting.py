@@ -15,7 +15,7 @@ from pyiceberg.table import Transaction
 from pyiceberg.table.snapshots import Operation
 from pyiceberg.table.update.snapshot import _OverwriteFiles
 
-from tondo.features.offline.lake import KIND, REMOVED, Condition, Data, OnStep, others
+from tondo.features.offline.lake import KIND, REMOVED, ArrowRows, Condition, OnStep, others
 from tondo.features.offline.upkeep import Compacted, Replaced
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ def replaced(
     lake: IcebergLake,
     name: str,
     where: Sequence[Condition],
-    data: Data,
+    data: ArrowRows,
     digest: str,
     summary: Mapping[str, str],
 ) -> Replaced:

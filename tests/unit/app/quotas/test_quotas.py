@@ -12,6 +12,7 @@ from tests.conftest import Tondo
 from tests.support.app.released_home import unpacked
 from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.catalog.changes import Put
+from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.resources import Resource, Stored, make, of_definition
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Catalog
@@ -20,7 +21,7 @@ from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.operations.reach import Reach, role_for
-from tondo.app.runs.service.training_quota import TrainingQuotas, refuse_over_quota
+from tondo.app.runs.service.training_quota import TrainingQuotas, refuse_over_quota, with_usage
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
@@ -174,7 +175,7 @@ def test_a_quota_shows_what_is_used(platform: Platform) -> None:
     _trained(platform, 1, "Succeeded", 5_400, _quota(trainings=3))
     _trained(platform, 2, "Running", 0, *_deployments(1, "books"))
     with platform.catalog() as catalog:
-        shown = document(platform, catalog.get("Quota", "teams"))["status"]["used"]
+        shown = document_of(with_usage(platform, catalog.get("Quota", "teams")))["status"]["used"]
         project = catalog.get("ModelFamily", FAMILY).resource.project
     none = {"trainings": 0, "cpuHours": 0.0, "gpuHours": 0.0}
     assert {row["project"]: row for row in shown} == {
