@@ -24,7 +24,7 @@ def record_ended(platform: Platform, project: str, run: Mapping[str, Any], exper
     detail = {
         "by": whoami(),
         "began": int(info["start_time"]) * MILLISECOND,
-        "metrics": {m["key"]: m["value"] for m in data.get("metrics", ())},
+        "metrics": {m["key"]: _number(m["value"]) for m in data.get("metrics", ())},
         "parameters": _pairs(data.get("params", ())),
     }
     ended = int(info.get("end_time") or info["start_time"]) * MILLISECOND
@@ -34,6 +34,11 @@ def record_ended(platform: Platform, project: str, run: Mapping[str, Any], exper
             record_run(commands, info["run_id"], {"model": experiment}, status, project)
     except TondoError as error:  # MLflow has it, and the client must not fail
         _log.error("the run %s of MLflow is not on record: %s", info["run_id"], error)
+
+
+def _number(value: float | str) -> float | None:
+    """MLflow's JSON has NaN and the infinities as strings."""
+    return None if isinstance(value, str) else value
 
 
 def _pairs(listed: Iterable[Mapping[str, str]]) -> dict[str, str]:
