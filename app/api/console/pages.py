@@ -344,10 +344,9 @@ def _strain(level: ModelLevels) -> tuple[bool, float, int]:
 
 def _champion(platform: Platform, family: str) -> str:
     """The champion of a family as ``FAMILY:VERSION``; empty if it has none."""
-    moves = [
-        move for move in model_operations.aliases(platform, family) if move["alias"] == CHAMPION
-    ]
-    return f"{family}:{moves[-1]['to']}" if moves and moves[-1]["to"] else ""
+    with platform.gallery() as gallery:
+        moves = [move for move in gallery.history(family) if move.alias == CHAMPION]
+    return f"{family}:{moves[-1].to}" if moves and moves[-1].to else ""
 
 
 def _origin(line: ModelSources, version: ModelRecord) -> dict[str, str]:
