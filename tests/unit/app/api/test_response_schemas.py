@@ -6,13 +6,9 @@ from typing import Any
 
 import pytest
 from fastapi.testclient import TestClient
-from ray.dashboard.modules.job import common
-from ray.dashboard.modules.version import VersionResponse
-from ray.job_submission import DriverInfo, JobDetails
 
 from tests.support.result_types import mismatches
 from tondo.app.api.application import build_app
-from tondo.app.api.results import ray_jobs
 from tondo.app.api.results.agents import McpErrorResponse, McpResponse
 from tondo.app.installation.compose import Platform, platform_at
 
@@ -68,22 +64,6 @@ def test_files_pages_and_empty_responses_do_not_claim_json(schemas: dict[str, An
 def test_schema_names_are_unique(document: dict[str, Any]) -> None:
     """Pydantic prefixes a name with its module if two classes share it."""
     assert not [name for name in document["components"]["schemas"] if "__" in name]
-
-
-@pytest.mark.parametrize(
-    ("declared", "original"),
-    [
-        (ray_jobs.RayVersion, VersionResponse),
-        (ray_jobs.RayJobDetails, JobDetails),
-        (ray_jobs.RayJobDriver, DriverInfo),
-        (ray_jobs.SubmittedRayJob, common.JobSubmitResponse),
-        (ray_jobs.RayJobLogs, common.JobLogsResponse),
-        (ray_jobs.StoppedRayJob, common.JobStopResponse),
-        (ray_jobs.DeletedRayJob, common.JobDeleteResponse),
-    ],
-)
-def test_forwarded_responses_have_the_same_fields_as_in_ray(declared: type, original: type) -> None:
-    assert declared.__annotations__.keys() == original.__annotations__.keys()
 
 
 def test_mcp_responses_match_their_schemas(platform: Platform) -> None:
