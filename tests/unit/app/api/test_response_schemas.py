@@ -8,6 +8,7 @@ import pytest
 from fastapi.testclient import TestClient
 
 from tests.support.result_types import mismatches
+from tondo.app.alerts.results import SilencedResource
 from tondo.app.api.application import build_app
 from tondo.app.api.results.agents import McpErrorResponse, McpResponse
 from tondo.app.installation.compose import Platform, platform_at
@@ -77,3 +78,12 @@ def test_mcp_responses_match_their_schemas(platform: Platform) -> None:
         assert not mismatches(McpErrorResponse, send(id=2, method="unknown").json())
         accepted = send(method="notifications/initialized")
         assert (accepted.status_code, accepted.content) == (202, b"")
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [{"resource": "a"}, {"resource": "a", "until": 1}, {"resource": "a", "until": "b", "x": 1}],
+)
+def test_a_result_that_differs_from_its_type_is_noticed(wrong):
+    assert mismatches(list[SilencedResource], [wrong])
+    assert not mismatches(list[SilencedResource], [{"resource": "a", "until": "b"}])
