@@ -35,14 +35,14 @@ class Silence(BaseModel):
 @operation("POST", "/alerts/test", Role.OPERATOR, noted="Platform")
 def test_alerts(platform: Platform) -> AlertTestResult:
     """Sends an alert and its end to all receivers now, to see whether they arrive."""
-    send_test(platform)
+    send_test(platform.clock, platform.settings)
     return {"sent": True}
 
 
 @operation("GET", "/alerts", Role.VIEWER, Scope.CHOSEN)
 def alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
     """The alerts of the last 30 days, the latest first."""
-    home, recorded = homes_in(platform), list_alerts(platform)
+    home, recorded = homes_in(platform), list_alerts(platform.home, platform.clock)
 
     def may_see(address: str) -> bool:
         return who.may(Role.VIEWER, home(address))

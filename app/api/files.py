@@ -12,7 +12,7 @@ from fastapi.responses import FileResponse
 
 from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, Installed, Routes
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import Desk
 from tondo.app.operations import transfer
 from tondo.app.operations.declaring import Scope
@@ -31,7 +31,7 @@ async def send(
 ) -> UploadedFile:
     """Begins a file with the body of the request, and returns its id."""
     body = await request.body()
-    return {"file": await run_in_threadpool(_desk(platform).receive, who.name, name, body)}
+    return {"file": await run_in_threadpool(_desk(platform.home).receive, who.name, name, body)}
 
 
 @routes.add("PATCH", "/files/{file}", Role.VIEWER, Scope.CHOSEN)
@@ -40,7 +40,7 @@ async def send_more(
 ) -> UploadedSize:
     """Adds the body to a file that has ``at`` bytes so far."""
     body = await request.body()
-    return {"bytes": await run_in_threadpool(_desk(platform).extend, who.name, file, at, body)}
+    return {"bytes": await run_in_threadpool(_desk(platform.home).extend, who.name, file, at, body)}
 
 
 @routes.add("POST", "/folders", Role.VIEWER, Scope.CHOSEN)
@@ -50,7 +50,7 @@ def send_folder(
     root: Annotated[str, Query(description="The relative path that the id stands for.")],
 ) -> UploadedFile:
     """Begins a folder of rows, whose id is used like a file's. `key=value` folders are columns."""
-    return {"file": _desk(platform).receive_folder(who.name, root)}
+    return {"file": _desk(platform.home).receive_folder(who.name, root)}
 
 
 @routes.add("PATCH", "/folders/{file}", Role.VIEWER, Scope.CHOSEN)
@@ -63,14 +63,14 @@ async def send_to_folder(
     at: Annotated[int, Query(ge=0)] = 0,
 ) -> UploadedSize:
     """Adds the body to a file in a folder. The file has ``at`` bytes so far."""
-    body, extend = await request.body(), _desk(platform).extend_folder
+    body, extend = await request.body(), _desk(platform.home).extend_folder
     return {"bytes": await run_in_threadpool(extend, who.name, file, path, at, body)}
 
 
 @routes.add("GET", "/files/{file}", Role.VIEWER, Scope.CHOSEN, response_class=FileResponse)
 def receive(platform: Installed, who: Caller, file: str) -> FileResponse:
     """A file that was sent, or that work has made."""
-    return FileResponse(_desk(platform).file(who.name, file))
+    return FileResponse(_desk(platform.home).file(who.name, file))
 
 
 @routes.add("GET", "/work/{work}", Role.VIEWER, Scope.CHOSEN)
@@ -89,5 +89,5 @@ async def result(
         await asyncio.sleep(_POLL_S)
 
 
-def _desk(platform: Platform) -> Desk:
-    return Desk(platform.home.work)
+def _desk(home: Home) -> Desk:
+    return Desk(home.work)

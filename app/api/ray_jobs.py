@@ -90,7 +90,7 @@ def version(platform: Installed, who: Caller) -> Response:
 )
 def find_package(platform: Installed, who: Caller, protocol: Name, package: Name) -> Response:
     """Whether a folder that a job needs was sent before."""
-    refuse_code(platform, who, None)
+    refuse_code(platform.settings, who, None)
     return _answer(platform, "GET", f"packages/{protocol}/{package}")
 
 
@@ -101,7 +101,7 @@ async def send_package(
     platform: Installed, who: Caller, request: Request, protocol: Name, package: Name
 ) -> Response:
     """Takes a folder that a job needs, as an archive."""
-    refuse_code(platform, who, None)
+    refuse_code(platform.settings, who, None)
     path, body = f"packages/{protocol}/{package}", await request.body()
 
     def upload() -> Response:
@@ -250,7 +250,7 @@ def _project_for(platform: Platform, who: Identity, named: str) -> str:
     if not project and not who.may(Role.OPERATOR, EVERYWHERE):
         hint = f"""Add --metadata-json '{{"{ray_jobs.PROJECT}": "NAME"}}'."""
         raise BadInput("the job does not name its project", hint)
-    refuse_code(platform, who, project or EVERYWHERE)
+    refuse_code(platform.settings, who, project or EVERYWHERE)
     if project:
         with platform.catalog() as catalog:
             catalog.get("Project", project)

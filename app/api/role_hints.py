@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Identity
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import Settings
 from tondo.app.runs.service.sent_code import refuse_code
 from tondo.serving.errors import Forbidden
 
@@ -15,12 +15,12 @@ _SENDS_CODE = {
 _MAY_SEND_CODE = {("POST", "/runs"), ("POST", "/families/{family}/imports")}
 
 
-def explain(platform: Platform, who: Identity, route: tuple[str, str], error: Forbidden) -> None:
+def explain(settings: Settings, who: Identity, route: tuple[str, str], error: Forbidden) -> None:
     """Completes the hint for a caller without a route's role, or raises a more exact refusal."""
     if route in _SENDS_CODE:
-        refuse_code(platform, who, None)
+        refuse_code(settings, who, None)
     elif route in _MAY_SEND_CODE:
-        is_for_owners = platform.settings.training.sent_code == "on"
+        is_for_owners = settings.training.sent_code == "on"
         actions = "Sending code or promoting" if is_for_owners else "Promoting"
         error.hint += f" {actions} needs the owner role."
     elif route == ("POST", "/apply"):

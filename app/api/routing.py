@@ -48,7 +48,7 @@ class Needs:
         try:
             path.update(check_caller(platform, who, self.role, self.scope, path))
         except Forbidden as error:
-            explain(platform, who, self.route, error)
+            explain(platform.settings, who, self.route, error)
             raise
 
 

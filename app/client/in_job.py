@@ -139,7 +139,7 @@ class JobStore(Remote):
 
         self._check_home("open a training set", "Use make_set(), or join() for the rows.")
         id = self.make_set(rows, features, **options)["id"]
-        return find_set(_own_platform(self._submitter), id)
+        return find_set(_own_platform(self._submitter).home, id)
 
     def _code_to_send(self, model: str, project: Path | None) -> Path | None:
         """The job's working directory comes before the code that the platform has."""

@@ -97,7 +97,7 @@ class Store(Installation):
         """
         from tondo.app.data.service.retrieval import find_set
 
-        return find_set(self._platform, self.make_set(rows, features, **options)["id"])
+        return find_set(self._platform.home, self.make_set(rows, features, **options)["id"])
 
     # Shared
 

@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.statistics import latest_statistics
 from tondo.app.discovery.results import (
     Description,
@@ -21,6 +22,7 @@ from tondo.app.discovery.service.index import Filters
 from tondo.app.discovery.service.search import applied_features, search_in
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import not_found, of_caller
 from tondo.app.operations.subjects import homes_in
@@ -45,7 +47,8 @@ def search_features(
         if who.may(Role.VIEWER, EVERYWHERE):
             return search_in(known, text, filters, limit, offset)
         matches = search_in(known, text, filters)
-    projects = _views(platform)
+    with platform.catalog() as catalog:
+        projects = _views(catalog)
     rows = [
         row for row in matches["features"] if who.may(Role.VIEWER, projects.get(row["view"], ""))
     ]
@@ -73,7 +76,7 @@ def describe(
     if not sees(platform, who)(_lineage_name(description)):
         raise not_found("", of)
     if "view" in description:
-        add_statistics(platform, description)
+        add_statistics(platform.home, description)
     hide_other_users(platform, who, description)
     return description
 
@@ -92,11 +95,11 @@ def _lineage_name(description: Description) -> str:
     return f"source/{description['source']}"
 
 
-def add_statistics(platform: Platform, description: FeatureDescription | ViewDescription) -> None:
+def add_statistics(home: Home, description: FeatureDescription | ViewDescription) -> None:
     """Adds the stored statistics to a description, if there are any."""
     view, fingerprint = description["view"], description["fingerprint"]
     feature = description["feature"] if "ref" in description else None
-    if statistics := latest_statistics(platform, view, fingerprint, feature):
+    if statistics := latest_statistics(home, view, fingerprint, feature):
         description["statistics"] = statistics
 
 
@@ -128,8 +131,7 @@ def hide_other_users(platform: Platform, who: Identity, description: Description
     description["usersElsewhere"] = hidden + len(deployments) - len(description["deployments"])
 
 
-def _views(platform: Platform) -> Mapping[str, str]:
+def _views(catalog: Catalog) -> Mapping[str, str]:
     """The project of each view."""
-    with platform.catalog() as catalog:
-        views = catalog.resources("FeatureView", "RequestView")
+    views = catalog.resources("FeatureView", "RequestView")
     return {each.name: each.project for each in views}

@@ -30,7 +30,7 @@ def show_view(
         description = (
             describe_feature(known, view, feature) if feature else describe_view(known, view)
         )
-    operations.add_statistics(platform, description)
+    operations.add_statistics(platform.home, description)
     operations.hide_other_users(platform, who, description)
     return description
 

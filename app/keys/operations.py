@@ -57,7 +57,8 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
     name = owners.stored_name(who, request.name, projects)
     owners.check_role(who, role)
     if (project := project_of_key(name)) and set(projects) <= {project}:
-        owners.check_patterns(platform, project, only)
+        with platform.catalog() as catalog:
+            owners.check_patterns(catalog, project, only)
         only, projects = (only, [project]) if role else (only or [*owners.EVERYTHING], [])
     remarks = _unknown_projects(platform, who, {*projects, project} - {""})
     key = make_key(platform, name, only, length, role, projects)

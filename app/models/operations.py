@@ -301,8 +301,10 @@ def import_model(
     if request.promote:
         refuse_without(who, Role.OWNER, home)
     if is_pickle(Path(request.file)) and who.name:  # it can do what code can
-        refuse_code(platform, who, home)
-    code = request.code and project_in(platform, who, request.code, place / "project", home)
+        refuse_code(platform.settings, who, home)
+    code = request.code and project_in(
+        platform.settings, who, request.code, place / "project", home
+    )
     run = RunRequest(
         family,
         {},

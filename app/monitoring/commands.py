@@ -64,7 +64,7 @@ def _act_on(name: str, until: str | None) -> MonitorCheck:
     from tondo.app.monitoring.service.acting import check_monitor
     from tondo.app.operations.requests import end_of
 
-    end = end_of(platform(), until)
+    end = end_of(platform().clock, until)
     with progress(f"monitor {name}") as advance:
         called = platform().called("Monitor", name)
         return check_monitor(platform(), called, end, advance, acts=True)

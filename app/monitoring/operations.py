@@ -39,7 +39,7 @@ def check_monitor(
     platform: Platform, monitor: str, request: Until, advance: Advance
 ) -> MonitorCheck:
     """Compares recent data with the champion's training data."""
-    return acting.check_monitor(platform, monitor, end_of(platform, request.until), advance)
+    return acting.check_monitor(platform, monitor, end_of(platform.clock, request.until), advance)
 
 
 @operation("POST", "/families/{family}/quality", Role.VIEWER, changes=False)

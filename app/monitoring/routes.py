@@ -22,7 +22,7 @@ routes = Routes("Observations")
 @routes.add("GET", "/monitors/{monitor}/results", Role.VIEWER)
 def drift(platform: Installed, monitor: str) -> list[RecordedDriftCheck]:
     """What the latest checks of a monitor found, the oldest first."""
-    return results(platform, monitor)
+    return results(platform.home, monitor)
 
 
 @routes.add("GET", "/record", Role.VIEWER, Scope.CHOSEN)

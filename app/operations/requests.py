@@ -7,9 +7,9 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.errors import usage
-from tondo.app.installation.compose import Platform
 from tondo.app.times import read_moment
 from tondo.features.reading.format import Format
+from tondo.features.system.clock import Clock
 
 
 class Written(BaseModel):
@@ -46,10 +46,10 @@ class Until(BaseModel):
     until: str | None = None
 
 
-def end_of(platform: Platform, until: str | None) -> int:
+def end_of(clock: Clock, until: str | None) -> int:
     """A time up to which data counts, by default now. Raises Usage."""
     with usage():
-        return platform.clock.now() if until is None else read_moment(until)
+        return clock.now() if until is None else read_moment(until)
 
 
 def optional_moment(text: str | None) -> int | None:

@@ -183,15 +183,15 @@ def _project_of(platform: Platform, who: Identity, run: RunRequest, sent: str) -
                 "To train with the code that the platform already has, run this outside the "
                 f"project's folder: tondo train {family.name}"
             )
-        folder = sent_to(platform, run.run_id)
-        return project_in(platform, who, sent, folder, family.project, instead)
+        folder = sent_to(platform.home, run.run_id)
+        return project_in(platform.settings, who, sent, folder, family.project, instead)
     if family.origin:
         return project_of(Path(family.origin))
     if latest is not None:
         return latest
     what = f"the code of {family.name} is not on the platform's machine"
     try:
-        refuse_code(platform, who, family.project)
+        refuse_code(platform.settings, who, family.project)
     except Forbidden as refusal:
         raise NotFound(f"{what}, and you may not send it", refusal.hint) from None
     raise NotFound(what, "Run tondo train in the folder of its project, which sends it.")

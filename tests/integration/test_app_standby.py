@@ -68,14 +68,14 @@ def test_a_new_machine_has_all_that_the_lost_one_had(
         levels.commit()
         standby.update()  # while the row is only in the database's log
     second = machine(environment, tmp_path / "second")
-    assert take_over(second)
+    assert take_over(second.home, second.settings)
     for name, text in FILES.items():
         file = second.home.root / name
         assert file.read_text() == text
         assert file.stat().st_mode & 0o077 == 0
     with sqlite3.connect(second.home.levels) as levels:
         assert levels.execute("SELECT x FROM t").fetchall() == [(7,)]
-    assert take_over(second) == ""  # it has the home already
+    assert take_over(second.home, second.settings) == ""  # it has the home already
 
 
 def test_only_changes_are_stored(first: Platform) -> None:
@@ -104,7 +104,7 @@ def test_newer_files_stay(first: Platform, environment: dict[str, str], tmp_path
     second.home.keys.write_text("[1]")
     second.home.run.mkdir()
     second.home.copied.touch()
-    assert take_over(second)
+    assert take_over(second.home, second.settings)
     assert second.home.keys.read_text() == "[1]"
     assert second.home.operator_key.read_text() == "secret"
     assert not second.home.copied.exists()
@@ -122,4 +122,4 @@ def test_there_is_a_copy_if_servers_keep_the_rest(
     environment: dict[str, str], changed: dict[str, str], kept: bool, tmp_path: Path
 ) -> None:
     """Else a new machine would go on without features or events, and say nothing."""
-    assert is_kept(machine(environment | changed, tmp_path)) == kept
+    assert is_kept(machine(environment | changed, tmp_path).settings) == kept

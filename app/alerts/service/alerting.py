@@ -31,10 +31,12 @@ from tondo.app.control.client import control
 from tondo.app.failures import Unknown, failure_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.home import Home
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import written
 from tondo.features.durations import MINUTE, SECOND
+from tondo.features.system.clock import Clock
 
 Check = Callable[[], Iterable[Finding]]
 _KINDS: Mapping[str, tuple[str, ...]] = {"budget": ("budget", "late", "spent")}
@@ -180,10 +182,10 @@ def _as_alert(noted: Noted) -> Alert:
     return Alert(noted.resource, kind, noted.text, noted.hint, noted.version, pause)
 
 
-def list_alerts(platform: Platform) -> list[ListedAlert]:
+def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
     """The alerts of the last 30 days, latest first, with the state of their delivery."""
-    alerts, silenced = AlertBook(platform.home.alerts).read(platform.clock.now())
-    states = delivery_states(platform, alerts, silenced)
+    alerts, silenced = AlertBook(home.alerts).read(clock.now())
+    states = delivery_states(home, alerts, silenced)
     return [
         {
             **alert_data(alert),

@@ -29,8 +29,10 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
         deployed = {families.get(each.spec["family"]) for each in catalog.resources("Deployment")}
     for service in services:
         try:
-            last = latest_check(platform, service.name)
-            failures = failed_attempts(platform, service.name) if service.name in deployed else 0
+            last = latest_check(platform.home, service.name)
+            failures = (
+                failed_attempts(platform.home, service.name) if service.name in deployed else 0
+            )
         except Exception as error:
             yield failure_of(error, service.address)
             continue

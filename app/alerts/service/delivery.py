@@ -21,8 +21,11 @@ from tondo.app.alerts.service.receivers import (
 )
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.settings import Settings
 from tondo.app.times import written
 from tondo.features.durations import DAY, MINUTE
+from tondo.features.system.clock import Clock
 
 _log = logging.getLogger("tondo.control")
 _REPEAT_EVERY = MINUTE
@@ -156,11 +159,11 @@ def _public_id(alert: Noted) -> str:
 
 
 def delivery_states(
-    platform: Platform, alerts: Iterable[Noted], silenced: Mapping[str, Silence]
+    home: Home, alerts: Iterable[Noted], silenced: Mapping[str, Silence]
 ) -> dict[int, str]:
     """How far each alert has been delivered, in words, by the alert's id."""
     undelivered = defaultdict[str, list[Message]](list)
-    for message in Outbox(platform.home.outbox).undelivered():
+    for message in Outbox(home.outbox).undelivered():
         undelivered[message.data["id"]].append(message)
     return {
         alert.id: _state(alert, undelivered[_public_id(alert)], silenced.get(alert.resource))
@@ -180,13 +183,13 @@ def _state(alert: Noted, undelivered: Sequence[Message], silence: Silence | None
     return f"to be repeated: {problems}" if problems else "waiting"
 
 
-def send_test(platform: Platform) -> None:
+def send_test(clock: Clock, settings: Settings) -> None:
     """Sends an alert and its end to all receivers. Raises Unavailable if one does not accept it."""
-    receivers = receivers_of(platform.settings.alerts)
+    receivers = receivers_of(settings.alerts)
     if not receivers:
         what = "Set alerts.webhook_url or alerts.receivers_file, then restart the platform."
         raise Conflict("no receiver for alerts is configured", what)
-    now = platform.clock.now()
+    now = clock.now()
     test: AlertMessage = {
         "id": f"0-{now}",
         "resource": "Project/test",

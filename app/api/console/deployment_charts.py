@@ -12,14 +12,16 @@ from tondo.app.api.console.charts import levels, over_time
 from tondo.app.api.recent_metrics import Line
 from tondo.app.catalog.results import ResourceEvent
 from tondo.app.catalog.specs import DeploymentSpec
-from tondo.app.catalog.store import PHASE
+from tondo.app.catalog.store import PHASE, Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.monitoring.service.acting import results
 from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import read_moment
 from tondo.features.durations import DAY, MINUTE
+from tondo.features.system.clock import Clock
 from tondo.serving.monitoring.input_counts import counted_histogram, histogram_in, score_name
 from tondo.training.evaluation_page.charts import Chart, Mark
 from tondo.training.package import Bins, load_package
@@ -38,19 +40,20 @@ def course_of(
     """The charts of a deployment that has served these versions lately."""
     now = platform.clock.now()
     requests = LevelLedger(platform.home.levels).course(spec.served_as, now - _SHOWN)
-    monitors = _monitors(platform, spec.family)
+    with platform.catalog() as catalog:
+        monitors = _monitors(catalog, spec.family)
     drawn = [
         *levels(requests, now),
         over_time("Scores", "median", _scores(platform, spec.family, versions, now - _SHOWN)),
         over_time(
             "Drift",
             "of all columns",
-            [_drift(platform, monitor, now - _CHECKED) for monitor in monitors],
+            [_drift(platform.home, monitor, now - _CHECKED) for monitor in monitors],
             is_share=True,
         ),
     ]
     about = {f"Deployment/{name}", *(f"Monitor/{monitor}" for monitor in monitors)}
-    marks = [*_rollouts(events), *_alerts(platform, about)]
+    marks = [*_rollouts(events), *_alerts(platform.home, platform.clock, about)]
     return [_with_marks(chart, marks) for chart in drawn if chart is not None]
 
 
@@ -85,15 +88,14 @@ def _medians(spans: Sequence[Seen], name: str, learned: Bins) -> Iterator[tuple[
                 yield span.start, median_of(learned, counts)
 
 
-def _monitors(platform: Platform, family: str) -> list[str]:
-    with platform.catalog() as catalog:
-        found = [stored.resource for stored in catalog.list("Monitor")]
+def _monitors(catalog: Catalog, family: str) -> list[str]:
+    found = [stored.resource for stored in catalog.list("Monitor")]
     return [each.name for each in found if each.spec["family"] == family]
 
 
-def _drift(platform: Platform, monitor: str, since: int) -> Line:
+def _drift(home: Home, monitor: str, since: int) -> Line:
     """The share of columns that drifted in each check."""
-    checks = ((read_moment(each["until"]), each) for each in results(platform, monitor))
+    checks = ((read_moment(each["until"]), each) for each in results(home, monitor))
     points = ((at, len(each["drifted"]) / max(1, each["compared"])) for at, each in checks)
     return Line((monitor,), tuple(point for point in points if point[0] >= since))
 
@@ -104,8 +106,8 @@ def _rollouts(events: Iterable[ResourceEvent]) -> Iterator[Mark]:
             yield Mark(read_moment(event["at"]) / MINUTE, f"{event['from']} → {event['to']}")
 
 
-def _alerts(platform: Platform, about: set[str]) -> Iterator[Mark]:
-    alerts, _ = AlertBook(platform.home.alerts).read(platform.clock.now())
+def _alerts(home: Home, clock: Clock, about: set[str]) -> Iterator[Mark]:
+    alerts, _ = AlertBook(home.alerts).read(clock.now())
     for alert in alerts:
         if alert.resource in about:
             yield Mark(alert.since / MINUTE, alert.text, "alert")

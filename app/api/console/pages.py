@@ -50,6 +50,7 @@ from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.streams.results import DeadLetterReason
 from tondo.app.streams.service.overview import dead_letters
 from tondo.features.definitions.sources import Source
+from tondo.features.system.clock import Clock
 from tondo.training.evaluation_page.charts import Chart
 from tondo.training.splits import ENDS
 
@@ -78,7 +79,7 @@ def home(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
         levels=[each.data() for each in nsmallest(_WORST, levels, key=_strain)],
         total=len(levels),
         requests=sum(each.hour.counts.requests for each in levels),
-        charts=_answers(request, platform) if who.may(Role.VIEWER, EVERYWHERE) else [],
+        charts=_answers(request, platform.clock) if who.may(Role.VIEWER, EVERYWHERE) else [],
         changes=_changes(platform, who, 10),
     )
 
@@ -303,10 +304,10 @@ def _asked(platform: Platform, who: Identity) -> list[str]:
     return [family for family, _ in requests.most_common(_MODELS)]
 
 
-def _answers(request: Request, platform: Platform) -> list[Chart]:
+def _answers(request: Request, clock: Clock) -> list[Chart]:
     """How the whole platform has answered lately."""
     recent: RecentMetrics = request.app.state.metrics
-    now = platform.clock.now()
+    now = clock.now()
     requests = merged(
         recent.lines("tondo_requests_total", now), lambda labels: f"{labels[-1][:1]}xx"
     )

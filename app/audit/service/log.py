@@ -42,6 +42,7 @@ from tondo.app.installation.audit_log.record import (
     settle,
 )
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.times import read_length, read_moment, written
 from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
@@ -185,10 +186,10 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         raise BadInput(f"limit is {limit}, but must be at least 1")
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit = cast(Audit, gallery)
-        seen = _seen(platform, catalog, audit, token)
+        seen = _seen(platform.home, catalog, audit, token)
         resources, models, others = seen
         settle(platform)
-        lines = list(islice(lines_after(platform, others.position), limit))
+        lines = list(islice(lines_after(platform.home, others.position), limit))
         entries = with_trainers(catalog, audit.entries(after=models.position, limit=limit))
         last = entries[-1].position if entries else models.position
         events = catalog.events(after=resources.position, limit=limit)
@@ -219,7 +220,7 @@ def latest(
 
     Each has the ``project`` that its resource was in, or "" if the record does not say.
     """
-    keys = [change for change in joined(_recent_changes(platform)) if change.kind == KEY]
+    keys = [change for change in joined(_recent_changes(platform.home)) if change.kind == KEY]
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit, look = cast(Audit, gallery), 2 * limit
         while True:
@@ -246,10 +247,10 @@ def latest(
             look *= 10
 
 
-def _recent_changes(platform: Platform) -> Iterator[Change]:
+def _recent_changes(home: Home) -> Iterator[Change]:
     """The end of the log of other changes. The console reads it every few seconds."""
-    start = _line_before(platform, max(_line_before(platform).position - _RECENT_BYTES, 0))
-    return (change for _, _, change in lines_after(platform, start.position))
+    start = _line_before(home, max(_line_before(home).position - _RECENT_BYTES, 0))
+    return (change for _, _, change in lines_after(home, start.position))
 
 
 def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
@@ -262,13 +263,13 @@ def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
         token = news["next"]
 
 
-def _seen(platform: Platform, catalog: Catalog, audit: Audit, token: str) -> list[_Seen]:
+def _seen(home: Home, catalog: Catalog, audit: Audit, token: str) -> list[_Seen]:
     """What a token says was seen of the catalog, the model registry and the other changes."""
     if token == START:
         return [_Seen(), _Seen(), _Seen()]
     if token == NOW:
         latest = _at(catalog.events, catalog.position()), _at(audit.entries, audit.position())
-        return [latest[0] or _Seen(), latest[1] or _Seen(), _line_before(platform)]
+        return [latest[0] or _Seen(), latest[1] or _Seen(), _line_before(home)]
     parts = _TOKEN.fullmatch(token)
     if parts is None:
         raise BadInput(
@@ -277,8 +278,8 @@ def _seen(platform: Platform, catalog: Catalog, audit: Audit, token: str) -> lis
         )
     resources, models = _Seen(int(parts[1]), int(parts[2])), _Seen(int(parts[3]), int(parts[4]))
     read = _at(catalog.events, resources.position), _at(audit.entries, models.position)
-    others = _Seen(int(parts[5]), int(parts[6])) if parts[5] else _line_before(platform)
-    if (resources, models) != read or others != _line_before(platform, others.position):
+    others = _Seen(int(parts[5]), int(parts[6])) if parts[5] else _line_before(home)
+    if (resources, models) != read or others != _line_before(home, others.position):
         raise Conflict(
             "the token belongs to another installation, or to records that are gone",
             f"Read the present state, and continue with the token {NOW}; {START} gives everything.",
@@ -286,10 +287,10 @@ def _seen(platform: Platform, catalog: Catalog, audit: Audit, token: str) -> lis
     return [resources, models, others]
 
 
-def _line_before(platform: Platform, position: int | None = None) -> _Seen:
+def _line_before(home: Home, position: int | None = None) -> _Seen:
     """The last line of the other changes, or the last that ends at or before a byte position."""
     try:
-        file = platform.home.changes.open("rb")
+        file = home.changes.open("rb")
     except FileNotFoundError:
         return _Seen()
     with file:

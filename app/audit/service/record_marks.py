@@ -11,6 +11,7 @@ import orjson
 from tondo.app.control.client import control
 from tondo.app.installation.audit_log.record import PLATFORM
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.genai_gateway.records.chain import last_line
 
 MARK = "mark"
@@ -20,7 +21,7 @@ _RECORDS = "records"
 
 def mark_records(platform: Platform) -> None:
     """Writes for each file where its last line ends, and the hash of that."""
-    ends = {name: _end(platform.home.root / name) for name in _names(platform)}
+    ends = {name: _end(platform.home.root / name) for name in _names(platform.home)}
     note = {"kind": PLATFORM, "name": _RECORDS, "action": MARK, "what": orjson.dumps(ends).decode()}
     with control(platform, "tondo up") as commands:
         commands.ask("note", note)
@@ -37,9 +38,9 @@ def lost_records(platform: Platform) -> Iterator[str]:
             yield name
 
 
-def _names(platform: Platform) -> list[str]:
-    root = platform.home.root
-    files = [platform.home.changes, *platform.home.gateway.parent.glob("audit/*.jsonl")]
+def _names(home: Home) -> list[str]:
+    root = home.root
+    files = [home.changes, *home.gateway.parent.glob("audit/*.jsonl")]
     return [str(file.relative_to(root)) for file in files if file.exists()]
 
 

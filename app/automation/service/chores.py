@@ -213,5 +213,7 @@ def end_lost_runs(platform: Platform, catalog: Catalog) -> bool:
     for name in lost:
         run = catalog.get("Run", name)
         if run.status.phase in OPEN:  # it may have ended since it was listed
-            catalog.set_status("Run", name, without_process(platform, run).status)
+            catalog.set_status(
+                "Run", name, without_process(platform.home, platform.settings, run).status
+            )
     return bool(lost)

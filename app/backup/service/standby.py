@@ -25,8 +25,9 @@ from tondo.app.backup.service.copying import (
 )
 from tondo.app.backup.service.stored import FILES, backups_on, remove_old, store_record
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import moving
-from tondo.app.installation.settings import lacking_for_nodes
+from tondo.app.installation.settings import Settings, lacking_for_nodes
 from tondo.app.times import written
 from tondo.features.system.files import atomic_write
 from tondo.features.system.storage import Storage, open_storage
@@ -41,9 +42,9 @@ _log = logging.getLogger("tondo.standby")
 Stamp = tuple[tuple[int, int], ...]
 
 
-def is_kept(platform: Platform) -> bool:
+def is_kept(settings: Settings) -> bool:
     """Whether an installation has such a copy: if servers keep everything else."""
-    return bool(platform.settings.storage.url) and not lacking_for_nodes(platform.settings)
+    return bool(settings.storage.url) and not lacking_for_nodes(settings)
 
 
 class Standby:
@@ -51,7 +52,7 @@ class Standby:
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._storage = _place(platform)
+        self._storage = _place(platform.settings)
         self._stamps: dict[str, Stamp] = {}
         self._copied: dict[str, Copied] = {}
 
@@ -96,34 +97,33 @@ def at_home(home: str) -> Platform:
     """
     log_as_json(logging.getLogger("tondo"))
     platform = platform_at(Path(home))
-    if platform.home.copied.exists() and is_kept(platform):
-        take_over(platform)
+    if platform.home.copied.exists() and is_kept(platform.settings):
+        take_over(platform.home, platform.settings)
     return platform
 
 
-def take_over(platform: Platform) -> str:
+def take_over(home: Home, settings: Settings) -> str:
     """Makes this disk that of the home, with what a lost one had.
 
     Returns the time of the copy (RFC 3339); nothing if there is none, or nothing to do.
     """
-    home = platform.home
     with moving(home):
         if home.keys.exists() and not home.copied.exists():
             return ""
-        at = _fetch(platform)
+        at = _fetch(home, settings)
         home.copied.unlink(missing_ok=True)
     if at:
         _log.warning("this machine goes on with the home as another one had it at %s", at)
     return at
 
 
-def _fetch(platform: Platform) -> str:
-    storage = _place(platform)
+def _fetch(home: Home, settings: Settings) -> str:
+    storage = _place(settings)
     latest = next(iter(backups_on(storage)[-1:]), "")
     if not latest:
         return ""
     for path, digest in digests_in((storage.read(f"{latest}/{DIGESTS}") or b"").decode()).items():
-        file = platform.home.root / path
+        file = home.root / path
         if not file.exists():
             file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             with atomic_write(file, file.with_name(f".{file.name}.part")) as temporary:
@@ -133,8 +133,8 @@ def _fetch(platform: Platform) -> str:
     return latest
 
 
-def _place(platform: Platform) -> Storage:
-    return open_storage(platform.settings.storage.url).at(_PLACE)
+def _place(settings: Settings) -> Storage:
+    return open_storage(settings.storage.url).at(_PLACE)
 
 
 def _stamp(file: Path) -> Stamp:

@@ -11,6 +11,8 @@ from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import PLATFORM, on_record
 from tondo.app.installation.compose import Platform, copy_tables
+from tondo.app.installation.home import Home
+from tondo.features.system.clock import Clock
 from tondo.features.system.progress import Advance
 
 
@@ -34,7 +36,7 @@ def transfer(platform: Platform, report: Advance, *, back: bool) -> Path | None:
         _copy(platform, files, report)
         return None
     _copy(files, platform, report)
-    return _put_aside(files)
+    return _put_aside(files.home, files.clock)
 
 
 _SERVERS = ("state", "storage")
@@ -68,10 +70,9 @@ def _copy_data(source: Platform, target: Platform, report: Advance) -> None:
     source.copy_gallery(target)
 
 
-def _put_aside(platform: Platform) -> Path:
+def _put_aside(home: Home, clock: Clock) -> Path:
     """Moves the files that are no longer used, so that no command reads them by mistake."""
-    home = platform.home
-    aside = home.root / f"before-{stamp(platform.clock.now())}"
+    aside = home.root / f"before-{stamp(clock.now())}"
     for path in (home.artifacts, home.lake, home.gallery.parent, home.catalog):
         with suppress(FileNotFoundError):
             place = aside / path.relative_to(home.root)

@@ -45,7 +45,7 @@ def up(
     if block:
         from tondo.app.cluster.service.down import await_stop
 
-        await_stop(platform())
+        await_stop(platform().home)
         down()
     else:
         show_next()

@@ -22,6 +22,7 @@ from tondo.app.installation.cluster import (
     same_process,
 )
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.features.system.progress import Advance
 from tondo.features.system.ray_internals import disconnect
 
@@ -50,21 +51,21 @@ def _stop(platform: Platform, cluster: Cluster, report: Advance) -> str:
     report("finishing work in flight", 0, _STEPS)
     is_running = cluster.alive() and not is_starting(platform.home.ray_log, cluster)
     warnings = _finish(cluster, platform) if is_running else []
-    return "\n".join([_leave(platform, cluster, report), *warnings])
+    return "\n".join([_leave(platform.home, cluster, report), *warnings])
 
 
-def _leave(platform: Platform, cluster: Cluster, report: Advance) -> str:
+def _leave(home: Home, cluster: Cluster, report: Advance) -> str:
     """Stops Ray if the platform started it; returns a one-line summary."""
     if not cluster.owned:
-        platform.home.cluster.unlink(missing_ok=True)
+        home.cluster.unlink(missing_ok=True)
         return f"down: left the cluster at {cluster.address}, which keeps running"
     report("stopping Ray", 1, _STEPS)
-    ended = forget(platform, cluster)
+    ended = forget(home, cluster)
     report("done", _STEPS, _STEPS)
     return f"down: {ended} processes stopped" if ended else "nothing to do: it had already stopped"
 
 
-def await_stop(platform: Platform) -> None:
+def await_stop(home: Home) -> None:
     """Waits for SIGTERM, Ctrl-C or ``tondo down``.
 
     Raises Unavailable if Ray dies instead, so that a service manager starts the platform again.
@@ -73,13 +74,13 @@ def await_stop(platform: Platform) -> None:
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
-    while running_cluster(platform.home.cluster) and not stop.wait(1.0):
+    while running_cluster(home.cluster) and not stop.wait(1.0):
         pass
     # `tondo down` removes the record once Ray has ended.
     for _ in range(int(_GRACE_SECONDS)):
-        if not platform.home.cluster.exists() or stop.wait(1.0):
+        if not home.cluster.exists() or stop.wait(1.0):
             return
-    raise Unavailable("Ray has ended unexpectedly", f"Read {platform.home.ray_log}.")
+    raise Unavailable("Ray has ended unexpectedly", f"Read {home.ray_log}.")
 
 
 def _finish(cluster: Cluster, platform: Platform) -> list[str]:
@@ -120,12 +121,14 @@ def _ask_to_finish(
         with contextlib.suppress(Exception):
             stop_answering(places)
         with contextlib.suppress(Exception):
-            has_replica_counts = add_replica_counts(platform, levels, has_reporting_doors())
+            has_replica_counts = add_replica_counts(
+                platform.clock, platform.settings, levels, has_reporting_doors()
+            )
         if finish(connected, places, remove=not cluster.owned):
             saved(_LOG)
         with contextlib.suppress(Exception):
             end_other_services()
-        if read_last_counts(platform, levels) and has_replica_counts:
+        if read_last_counts(platform.clock, levels) and has_replica_counts:
             saved(_COUNTS)
     with contextlib.suppress(Exception):
         if cluster.owned:  # all its jobs end with it
@@ -136,7 +139,7 @@ def _ask_to_finish(
         disconnect()
 
 
-def forget(platform: Platform, cluster: Cluster) -> int:
+def forget(home: Home, cluster: Cluster) -> int:
     """Stops a cluster's remaining processes and removes its record; returns their number.
 
     Raises Unavailable, naming the processes that did not stop.
@@ -149,5 +152,5 @@ def forget(platform: Platform, cluster: Cluster) -> int:
         names = ", ".join(str(process.pid) for process in left)
         raise Unavailable(f"these processes did not stop: {names}", "Inspect them with ps.")
     shutil.rmtree(haproxy_folder(cluster.id), ignore_errors=True)
-    platform.home.cluster.unlink(missing_ok=True)
+    home.cluster.unlink(missing_ok=True)
     return count

@@ -56,6 +56,7 @@ from tondo.training.package.own_code.values import coding, kinds_of
 if TYPE_CHECKING:
     from tondo.serving.rpc import RpcServer
     from tondo.serving.tracing.replica import ReplicaTraces
+    from tondo.training.artifacts import ArtifactStore
 
 _log = logging.getLogger("tondo.serving")
 _LOW_PRIORITY = 10
@@ -203,7 +204,7 @@ def make_replica(
         shared_us=int(settings.online.shared_cache_s * SECOND),
         outage=_outage_reads(platform),
         inputs=inputs,
-        locate=_fetched_path(platform) if settings.storage.url else _recorded_path,
+        locate=_fetched_path(platform.artifacts()) if settings.storage.url else _recorded_path,
     )
     traces = _traces(platform)
     load = traces.models(loader.model) if traces else loader.model
@@ -250,9 +251,8 @@ def make_replica(
     return replica
 
 
-def _fetched_path(platform: Platform) -> Callable[[DesiredModel], Path]:
+def _fetched_path(artifacts: ArtifactStore) -> Callable[[DesiredModel], Path]:
     """Finds packages in this node's copies of what is on object storage."""
-    artifacts = platform.artifacts()
     return lambda model: artifacts.path(model.digest)
 
 

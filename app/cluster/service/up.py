@@ -36,6 +36,7 @@ from tondo.app.installation.cluster import (
     write_cluster,
 )
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.libraries import missing_clients
 from tondo.app.installation.other_nodes import beside, bring_near, claim, has_home, moving
 from tondo.app.installation.settings import (
@@ -66,14 +67,18 @@ def up(platform: Platform, address: str | None, report: Advance, also: Start | N
     part does not start. Then it stops what it has started.
     """
     with locked(platform, "tondo up"):
-        if is_kept(platform) and (platform.home.copied.exists() or not platform.home.keys.exists()):
+        if is_kept(platform.settings) and (
+            platform.home.copied.exists() or not platform.home.keys.exists()
+        ):
             if address:
-                _check_place(platform, _new_cluster(platform, address))
+                _check_place(platform.home, _new_cluster(platform, address))
                 bring_near(platform.home)
-            take_over(platform)  # this machine has the home now, and no longer the lost one
+            take_over(
+                platform.home, platform.settings
+            )  # this machine has the home now, and no longer the lost one
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
-        if cluster is not None and _is_complete(platform, cluster):
+        if cluster is not None and _is_complete(platform.home, platform.settings, cluster):
             return f"{NOTHING_TO_DO}: {_where(cluster)}"
         if missing := next(missing_clients(platform.settings), None):
             raise missing
@@ -92,7 +97,7 @@ def up(platform: Platform, address: str | None, report: Advance, also: Start | N
             if cluster.owned:
                 with suppress(Exception):  # Ray cannot be imported again after Ctrl-C during that
                     disconnect()
-                forget(platform, cluster)
+                forget(platform.home, cluster)
             raise
         return f"up in {time.monotonic() - began:.1f} s: {_where(cluster)}"
 
@@ -160,10 +165,10 @@ def _reconnect(cluster: Cluster) -> Any:
         ) from error
 
 
-def _check_place(platform: Platform, cluster: Cluster) -> None:
+def _check_place(home: Home, cluster: Cluster) -> None:
     """Raises Conflict if the home belongs on the disk of another node."""
     connect(cluster)
-    if not has_home(platform.home):
+    if not has_home(home):
         raise Conflict(
             "this machine is not that of Ray's head, which keeps the files of the platform",
             "Run tondo up there, or set TONDO_HOME to a folder that all nodes share.",
@@ -173,7 +178,7 @@ def _check_place(platform: Platform, cluster: Cluster) -> None:
 def _start(platform: Platform, report: Advance) -> Cluster:
     old = read_cluster(platform.home.cluster)
     if old is not None and old.owned:
-        forget(platform, old)  # the remaining processes of a dead cluster hold its ports
+        forget(platform.home, old)  # the remaining processes of a dead cluster hold its ports
     check_ports(platform.settings)
     report("starting Ray", 0, _STEPS)
     ensure_token()
@@ -184,15 +189,15 @@ def _start(platform: Platform, report: Advance) -> Cluster:
         # Recorded before it is up, so that `down` finds it even if this process dies.
         write_cluster(platform.home.cluster, cluster)
     except BaseException:
-        forget(platform, cluster)
+        forget(platform.home, cluster)
         raise
     return cluster
 
 
 def _join(platform: Platform, address: str) -> Cluster:
-    cluster, is_apart = _new_cluster(platform, address), is_kept(platform)
+    cluster, is_apart = _new_cluster(platform, address), is_kept(platform.settings)
     if is_apart:
-        _check_place(platform, cluster)
+        _check_place(platform.home, cluster)
     check_nodes(platform.settings, len([n for n in connect(cluster).nodes() if n["Alive"]]))
     with moving(platform.home):
         if is_apart:  # without an object storage, all nodes share the home
@@ -247,7 +252,7 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Advance) -> None:
     build = partial(build_plane, cluster.home)
     interval_s, placed = platform.settings.control.interval_s, beside(platform.home)
     actor = start_control(build, interval_s=interval_s, placed=placed)
-    start_serve(platform)  # while the actor starts
+    start_serve(platform.home, platform.settings)  # while the actor starts
     try:
         ray.get(actor.status.remote(), timeout=_PREPARED_SECONDS)
     except Exception as error:
@@ -283,18 +288,18 @@ def _convert(platform: Platform) -> None:
         platform.snapshots(folder.parent.name, int(folder.name))  # moves them to the storage
 
 
-def _is_complete(platform: Platform, cluster: Cluster) -> bool:
+def _is_complete(home: Home, settings: Settings, cluster: Cluster) -> bool:
     """Whether the control actor and Serve are running, not only Ray."""
     from tondo.actors.control.loop import NAME
     from tondo.app.cluster.service.loop.on_ray import serving_is_up
 
-    if cluster.owned and is_starting(platform.home.ray_log, cluster):
+    if cluster.owned and is_starting(home.ray_log, cluster):
         return False  # the `up` that started it was killed
     try:
         connect(cluster).get_actor(NAME, namespace=NAMESPACE)
     except ValueError:
         return False
-    return serving_is_up(platform.settings.serving.places)
+    return serving_is_up(settings.serving.places)
 
 
 def _where(cluster: Cluster) -> str:

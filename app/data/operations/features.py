@@ -48,7 +48,7 @@ def materialize(
     platform: Platform, view: str, request: Until, advance: Advance
 ) -> MaterializeResult:
     """Loads a view's history into the online store."""
-    until = end_of(platform, request.until) if request.until else None
+    until = end_of(platform.clock, request.until) if request.until else None
     return online.bring_online(platform, view, until, advance)
 
 
@@ -85,7 +85,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     if "error" in values["states"].values():
         remarks += [
             f"{view} is not online yet: tondo features materialize {view}"
-            for view in online.not_online(platform, plan)
+            for view in online.not_online(platform.online(), plan)
         ]
     if remarks:
         values["remarks"] = remarks
@@ -95,4 +95,4 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
 @operation("GET", "/services/{service}/offline", Role.VIEWER)
 def offline_views(platform: Platform, service: str) -> list[str]:
     """The views of a service that are not in the online store."""
-    return online.not_online(platform, resolve(platform.library(), service))
+    return online.not_online(platform.online(), resolve(platform.library(), service))

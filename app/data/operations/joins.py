@@ -150,7 +150,8 @@ def _label(
     with hidden_as(who, "Label", request.label):
         library.source(source)
         if not request.definitions:
-            check_readable(platform, who, {f"Source/{source}"})
+            with platform.catalog() as catalog:
+                check_readable(catalog, who, {f"Source/{source}"})
     horizon = read_duration(request.within or _WITHIN)
     columns = request.label_id or request.label_on or ""
     names = tuple(name.strip() for name in columns.split(",") if name.strip())

@@ -9,6 +9,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.dependents import needs_of
 from tondo.app.catalog.resources import DEFINITIONS, of_definition
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import hidden_as, of_caller
@@ -40,13 +41,13 @@ def plan_for(
         service = service_of(library, refs)
         if is_applied:
             named = () if ":" in refs else (f"FeatureService/{refs}",)
-            check_readable(platform, who, {*named, *needs_of(of_definition(service))})
+            with platform.catalog() as catalog:
+                check_readable(catalog, who, {*named, *needs_of(of_definition(service))})
         return resolve(library, service)
 
 
-def check_readable(platform: Platform, who: Identity, addresses: Iterable[str]) -> None:
+def check_readable(catalog: Catalog, who: Identity, addresses: Iterable[str]) -> None:
     """Raises NotFound if one of these resources is neither the caller's to see nor shared."""
-    with platform.catalog() as catalog:
-        reach = Reach(catalog.resources(*DEFINITIONS, "Project"))
+    reach = Reach(catalog.resources(*DEFINITIONS, "Project"))
     if not all(who.may(role, project) for role, project in reach.reading(addresses)):
         raise NotFound("one of these is hidden")

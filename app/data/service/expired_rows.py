@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
@@ -18,6 +19,10 @@ from tondo.features.offline.load_review import rows_text
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.upkeep import EXPIRED
 from tondo.features.values.windows import hop_of
+
+if TYPE_CHECKING:
+    from tondo.features.offline.upkeep import KeptLake
+
 
 _NEVER = 1 << 62
 
@@ -44,25 +49,25 @@ def expired_join_remarks(
                 f"{_remedy(source, complete_from.values())}"
             )
 
+    lake = platform.lake()
     for view in {each.view.name: each.view for each in plan.views}.values():
-        if (cutoff := _cutoff(platform, view.source, snapshots.get(view.source.table))) is not None:
+        if (cutoff := _cutoff(lake, view.source, snapshots.get(view.source.table))) is not None:
             yield from remarks(view.source, cutoff, _complete_from(view, cutoff, plan.lag))
-    if labels and (cutoff := _cutoff(platform, labels, snapshots.get(labels.table))) is not None:
+    if labels and (cutoff := _cutoff(lake, labels, snapshots.get(labels.table))) is not None:
         yield from remarks(labels, cutoff, {"the label": cutoff})
 
 
 def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
     """A remark if a view's values at a time (UTC µs) need deleted history."""
-    if (cutoff := _cutoff(platform, view.source, None)) is not None:
+    if (cutoff := _cutoff(platform.lake(), view.source, None)) is not None:
         complete_from = _complete_from(view, cutoff)
         if names := [name for name, start in complete_from.items() if at < start]:
             remedy = _remedy(view.source, complete_from.values())
             yield f"{_incomplete(view.source, cutoff, names)}. {remedy}"
 
 
-def _cutoff(platform: Platform, source: Source, snapshot: int | None) -> int | None:
+def _cutoff(lake: KeptLake, source: Source, snapshot: int | None) -> int | None:
     """The event time before which rows had been deleted from a snapshot, by default the latest."""
-    lake = platform.lake()
     if source.at is not None or snapshot == 0 or source.table not in lake.tables():
         return None
     if (mark := lake.summary(source.table, snapshot).get(EXPIRED)) is not None:

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
 import orjson
 import pyarrow.compute as pc
@@ -52,6 +52,9 @@ from tondo.features.system.progress import Advance
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.fields import field, read_fields
+
+if TYPE_CHECKING:
+    from tondo.features.offline.upkeep import KeptLake
 
 
 class _LoadOptions(TypedDict):
@@ -103,7 +106,9 @@ def put_in(
         remarks: Sequence[str] = ()
         if sync and source.table in platform.tables():
             command = shlex.join(["tondo", "features", "ingest", source.name, *sync])
-            action, remarks, files = _synced(platform, library, source, files, command, options)
+            action, remarks, files = _synced(
+                platform.lake(), platform.clock, library, source, files, command, options
+            )
             span, again = ALL_TIME if action == "replace" else None, action == "update"
         if files:
             quota.check_ingest(source, files, span, again, format=format, needed=needed)
@@ -138,7 +143,8 @@ def put_in(
 
 
 def _synced(
-    platform: Platform,
+    lake: KeptLake,
+    clock: Clock,
     library: Library,
     source: Source,
     files: Sequence[Path],
@@ -146,10 +152,10 @@ def _synced(
     options: _LoadOptions,
 ) -> tuple[str, Sequence[str], Sequence[Path]]:
     """How to load all files of a source, remarks on that, and the files to load."""
-    lake, tolerance = platform.lake(), options["future_tolerance"]
+    tolerance = options["future_tolerance"]
     typed, opened, _ = open_rows(lake, source, files, options["format"], options["needed"])
     lake.create(source_table(typed))
-    screen = Screen(typed, platform.clock.now() + tolerance, tolerance)
+    screen = Screen(typed, clock.now() + tolerance, tolerance)
     plan = plan_sync(lake, screen, opened, command, has_keys=bool(_views(library, source)))
     return plan.action, plan.remarks, () if plan.action == "nothing" else files
 

@@ -41,11 +41,14 @@ from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Cell, Version
 from tondo.features.online.tail_cells import tail_cells
 from tondo.features.stream.topics.history import wait_for_history
+from tondo.features.system.clock import Clock
 from tondo.features.system.progress import Advance
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 
 if TYPE_CHECKING:
+    from tondo.features.offline.upkeep import KeptLake
+    from tondo.features.online.store import OnlineStore
     from tondo.features.stream.processor import StreamProcessor
 
 _ANSWER_SECONDS, _TOPIC_S = 300.0, 60.0
@@ -231,7 +234,7 @@ def get_online(
     whole = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
     (served,) = reader.read([whole], [moment])
     if q is not None and not _is_answered(plan, served):
-        return _offline(platform, plan, shape, whole, q, explain)
+        return _offline(platform.lake(), platform.clock, plan, shape, whole, q, explain)
     answer = _answer(shape, served)
     if explain:
         answer["provenance"] = provenance(shape, served, served.at)
@@ -243,9 +246,9 @@ def _answer(shape: RequestShape, served: Served) -> OnlineValues:
     return {"values": shape.named(served.values), "states": states}
 
 
-def not_online(platform: Platform, plan: ServicePlan) -> list[str]:
+def not_online(online: OnlineStore, plan: ServicePlan) -> list[str]:
     """The names of the service's views without an online version; none if the store is down."""
-    store = platform.online()
+    store = online
     views = {view.view.name: view_id(view.view) for view in plan.views}
     with suppress(Unavailable):
         return [name for name, version in views.items() if not store.versions(version)]
@@ -359,7 +362,8 @@ def _is_answered(plan: ServicePlan, served: Served) -> bool:
 
 
 def _offline(
-    platform: Platform,
+    lake: KeptLake,
+    clock: Clock,
     plan: ServicePlan,
     shape: RequestShape,
     row: Mapping[str, Any],
@@ -367,12 +371,12 @@ def _offline(
     explain: bool,
 ) -> OnlineValues:
     """The answer of an online store that was materialized at ``q``, computed from the lake."""
-    lake, store = platform.lake(), MemoryStore()
+    store = MemoryStore()
     snapshots = read_snapshots(plan, lake)
     for version, cells in _tails(plan, lake, snapshots, row, q):
         store.write_tail(version, cells)
         store.publish(version)
-    reader = FeatureReader(plan, store, cache_us=0, clock=platform.clock)
+    reader = FeatureReader(plan, store, cache_us=0, clock=clock)
     served = replace(reader.read([row], [q])[0], positions={}, tiers={})
     answer = _answer(shape, served)
     if explain:

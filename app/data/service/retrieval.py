@@ -20,6 +20,7 @@ from tondo.app.data.service.large_work import join_with
 from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.times import written
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
@@ -250,14 +251,14 @@ def _origin_of(label: Label | None) -> Origin:
     return Origin(label.source.table, {name: name for name in label.on} | value)
 
 
-def list_sets(platform: Platform) -> list[TrainingSetRecord]:
+def list_sets(home: Home) -> list[TrainingSetRecord]:
     """All training sets, newest first."""
-    return [set_data(training_set) for training_set in training_sets(platform.home.training_sets)]
+    return [set_data(training_set) for training_set in training_sets(home.training_sets)]
 
 
-def find_set(platform: Platform, id: str) -> TrainingSet:
+def find_set(home: Home, id: str) -> TrainingSet:
     """A training set by its id or the id's first characters. Raises NotFound or BadInput."""
-    all_sets = training_sets(platform.home.training_sets)
+    all_sets = training_sets(home.training_sets)
     matching = [each for each in all_sets if id and each.id.startswith(id)]
     if len(matching) > 1:
         raise BadInput(
@@ -276,7 +277,7 @@ def rebuild_set(
 
     The ``answer`` is ``bit-equal``, ``erased``, ``gone`` (a snapshot or table) or ``different``.
     """
-    training_set = find_set(platform, id)
+    training_set = find_set(platform.home, id)
     place = making(platform.home.training_sets) if out is None else scratch_beside(out)
     answer: RebuildAnswer
     with place as folder:

@@ -12,6 +12,7 @@ from tondo.app.data.results.statistics import (
 )
 from tondo.app.errors import DamagedData
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.times import written
 from tondo.features.definitions.library import Library, resolve
@@ -64,9 +65,9 @@ def _feature_data(stats: FeatureStatistics) -> FeatureValueStatistics:
     }
 
 
-def kept(platform: Platform, view: str) -> ComputedStatistics | None:
+def kept(home: Home, view: str) -> ComputedStatistics | None:
     """The stored statistics, or None. Raises DamagedData."""
-    path = platform.home.statistics / f"{view}.json"
+    path = home.statistics / f"{view}.json"
     if not path.exists():
         return None
     try:
@@ -80,13 +81,13 @@ def kept(platform: Platform, view: str) -> ComputedStatistics | None:
 
 
 def latest_statistics(
-    platform: Platform, view: str, fingerprint: str, feature: str | None
+    home: Home, view: str, fingerprint: str, feature: str | None
 ) -> LatestStatistics | None:
     """The stored statistics of a view or of one of its features, or None.
 
     They are ``current`` if they were computed for the definition with this ``fingerprint``.
     """
-    stats = kept(platform, view)
+    stats = kept(home, view)
     if stats is None:
         return None
     return {

@@ -93,7 +93,7 @@ def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
 def visible_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
     """One of ``visible_sets`` by the first characters of its id. Raises NotFound or BadInput."""
     if who.may(Role.VIEWER, EVERYWHERE):
-        return find_set(platform, id)
+        return find_set(platform.home, id)
     matching = [each for each in visible_sets(platform, who) if id and each.id.startswith(id)]
     if len(matching) > 1:
         what = f"{len(matching)} training sets begin with {id}"

@@ -37,7 +37,7 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleR
         parts = {"entities": plan.key_columns, "request": plan.request_columns}
     types = {**parts["request"], **parts["entities"]}
     try:
-        spine = find_set(platform, version.lineage.training_set).spine
+        spine = find_set(platform.home, version.lineage.training_set).spine
         first = next(pq.ParquetFile(spine).iter_batches(1))
         row = {name: _value(first.column(name), dtype) for name, dtype in types.items()}
     except (NotFound, OSError, StopIteration, LookupError):

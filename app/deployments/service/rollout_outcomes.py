@@ -15,6 +15,7 @@ from tondo.app.deployments.policy.rollout import errors_are_larger
 from tondo.app.deployments.results import RolloutOutcomes
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.service.live_quality import Period, known_outcomes, logs_of
 from tondo.app.runs.service.model_files import model_file, own_model
@@ -70,9 +71,9 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     return found
 
 
-def latest_comparison(platform: Platform, name: str, began: int) -> RolloutOutcomes | None:
+def latest_comparison(home: Home, name: str, began: int) -> RolloutOutcomes | None:
     """What was found last in the stage that began then."""
-    path = platform.home.checks / f"{name}.rollout"
+    path = home.checks / f"{name}.rollout"
     if not path.exists():
         return None
     found: RolloutOutcomes = orjson.loads(path.read_bytes())

@@ -39,7 +39,7 @@ def rollout_of(platform: Platform, name: str) -> RolloutStatus:
         "candidate": progress.beside.version if progress.beside else None,
         "stages": [] if spec is None else _stages(spec, progress),
         "counts": stored.status.detail.get("counts", {}),
-        "outcomes": latest_comparison(platform, name, progress.began),
+        "outcomes": latest_comparison(platform.home, name, progress.began),
     }
 
 

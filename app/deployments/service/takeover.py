@@ -11,6 +11,7 @@ count as one, and those about two equally busy ones as two (Kish's effective sam
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import numpy as np
 import pyarrow as pa
@@ -22,12 +23,18 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY
 from tondo.features.language.derivation import changing_with_time
 from tondo.features.online.reader import FeatureReader
+from tondo.features.system.clock import Clock
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
 from tondo.serving.monitoring.input_counts import histogram_in
 from tondo.training.package import Package
 from tondo.training.package.baseline import binned_values
 from tondo.training.package.columns import text_outputs
+
+if TYPE_CHECKING:
+    from tondo.features.offline.upkeep import KeptLake
+    from tondo.features.online.store import OnlineStore
+
 
 _WINDOW = 7 * DAY
 _MOST = 2_000
@@ -43,15 +50,16 @@ def unfamiliar_inputs(platform: Platform, package: Package) -> str:
     It is also empty if too few requests are known, or if the online store does not answer.
     """
     family = package.manifest.family
-    requests = None if package.parts else _recent_requests(platform, family)
+    requests = None if package.parts else _recent_requests(platform.lake(), platform.clock, family)
     if requests is None:
         return ""
-    drifted = _drifted(platform, package, requests)
+    online = platform.online()
+    drifted = _drifted(online, platform.clock, package, requests)
     if drifted:
         with platform.gallery() as gallery:
             version = family, requests.column("version")[0].as_py()
             current = package_behind(platform.artifacts(), gallery, version)
-        usual = () if current is None else _drifted(platform, current, requests)
+        usual = () if current is None else _drifted(online, platform.clock, current, requests)
         names = {column.feature for column in usual}
         drifted = [column for column in drifted if column.feature not in names]
         if current is not None and not any(b.limits for b in current.baseline().features.values()):
@@ -61,20 +69,22 @@ def unfamiliar_inputs(platform: Platform, package: Package) -> str:
     return f"{text} and {len(drifted) - _NAMED} others" if len(drifted) > _NAMED else text
 
 
-def _recent_requests(platform: Platform, family: str) -> pa.Table | None:
+def _recent_requests(lake: KeptLake, clock: Clock, family: str) -> pa.Table | None:
     """Requests of the last days, the newest first."""
-    now = platform.clock.now()
-    tables = answers_in(platform.lake(), family, _COLUMNS, (now - _WINDOW, now + 1))
+    now = clock.now()
+    tables = answers_in(lake, family, _COLUMNS, (now - _WINDOW, now + 1))
     if not any(table.num_rows for table in tables):
         return None
     rows = pa.concat_tables(tables).sort_by([("at", "descending")])
     return rows.take(np.linspace(0, rows.num_rows - 1, min(rows.num_rows, _MOST)).astype(int))
 
 
-def _drifted(platform: Platform, package: Package, requests: pa.Table) -> list[FeatureDrift]:
+def _drifted(
+    online: OnlineStore, clock: Clock, package: Package, requests: pa.Table
+) -> list[FeatureDrift]:
     """The inputs of a package that differ from its training rows by more than chance."""
     plan, spine = package.plan, spine_of(requests, package.plan)
-    rows = _served_now(platform, plan, spine)
+    rows = _served_now(online, clock, plan, spine)
     if rows is None:
         return []
     texts, moving = text_outputs(package.manifest.columns), _moving(plan)
@@ -105,11 +115,13 @@ def _independent(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
     return sizes
 
 
-def _served_now(platform: Platform, plan: ServicePlan, spine: pa.Table) -> pa.Table | None:
+def _served_now(
+    online: OnlineStore, clock: Clock, plan: ServicePlan, spine: pa.Table
+) -> pa.Table | None:
     """The outputs of a service for the requests; None if some cannot be read."""
-    reader = FeatureReader(plan, platform.online(), cache_us=0, clock=platform.clock)
+    reader = FeatureReader(plan, online, cache_us=0, clock=clock)
     requests = spine.to_pylist()
-    served = reader.read(requests, [platform.clock.now()] * len(requests))
+    served = reader.read(requests, [clock.now()] * len(requests))
     if any("error" in answer.states for answer in served):
         return None
     columns = zip(*(answer.values for answer in served), strict=True)

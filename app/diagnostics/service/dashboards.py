@@ -13,7 +13,7 @@ import orjson
 import yaml
 
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.settings import CONFIGS
+from tondo.app.installation.settings import CONFIGS, Settings
 
 _FILES = CONFIGS / "monitoring"
 _PREFIX = "ray_"
@@ -138,7 +138,7 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
         "isDefault": True,
     }
     files = {
-        folder / "grafana.ini": _grafana_settings(platform, provisioning),
+        folder / "grafana.ini": _grafana_settings(platform.settings, provisioning),
         provisioning / "datasources" / "tondo.yaml": _provisioned("datasources", [prometheus]),
         provisioning / "dashboards" / "tondo.yaml": _provisioned("providers", dashboards),
     }
@@ -148,12 +148,12 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
     return list(files)
 
 
-def _grafana_settings(platform: Platform, provisioning: Path) -> str:
+def _grafana_settings(settings: Settings, provisioning: Path) -> str:
     """Ray's dashboard shows the charts in frames, for which everybody must see them.
 
     Grafana therefore listens on loopback only.
     """
-    port = urlsplit(platform.settings.metrics.grafana_url).port or _GRAFANA_PORT
+    port = urlsplit(settings.metrics.grafana_url).port or _GRAFANA_PORT
     return f"""[server]
 http_addr = 127.0.0.1
 http_port = {port}

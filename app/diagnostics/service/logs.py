@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
     from tondo.app.diagnostics.service.log_owners import LogAccess
     from tondo.app.installation.compose import Platform
+    from tondo.app.installation.home import Home
+    from tondo.features.system.clock import Clock
 
 _ABOUT = ("time", "level", "logger", "message", "node")
 _FILES = "worker-*.err*"
@@ -62,7 +64,7 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Lo
         rows += _predictions(platform, request, access)
     # A request that came after the start has no earlier lines.
     if cluster is not None and not (request and any(at >= cluster.started_at for at, _ in rows)):
-        warnings += earlier_run_warnings(platform, cluster.started_at, since)
+        warnings += earlier_run_warnings(platform.home, platform.clock, cluster.started_at, since)
     rows += [(warning["time"], _of_line(warning)) for warning in warnings]
     return [row for _, row in sorted(rows, key=itemgetter(0))]
 
@@ -78,12 +80,14 @@ def _missing_node_warning(node: str, now: int) -> NodeLogLine:
     return _warning(now / SECOND, message, node)
 
 
-def earlier_run_warnings(platform: Platform, started_at: float, since: int) -> list[NodeLogLine]:
+def earlier_run_warnings(
+    home: Home, clock: Clock, started_at: float, since: int
+) -> list[NodeLogLine]:
     """A warning if the platform also ran after ``since`` (UTC µs) and before its start (s).
 
     Ray begins a new log folder at each start, next to those of any other cluster on the machine.
     """
-    downtime = LevelLedger(platform.home.levels).coverage(platform.clock.now()).downtime
+    downtime = LevelLedger(home.levels).coverage(clock.now()).downtime
     if not any(since < period.start < started_at * SECOND for period in downtime):
         return []
     message = "the platform was started at this time, and earlier log lines are not included"

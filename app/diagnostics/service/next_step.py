@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from tondo.app.access.hints import can_follow
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
@@ -14,6 +15,10 @@ from tondo.app.deployments.service.examples import example_of, predict_command
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library, resolve
 from tondo.training.gallery import Gallery, aliases_of
+
+if TYPE_CHECKING:
+    from tondo.features.online.store import OnlineStore
+
 
 _OPERATOR = Identity("", {EVERYWHERE: Role.OPERATOR})
 
@@ -59,7 +64,8 @@ def _commands(
             yield f"tondo models promote {versions[-1].name}", project
     views = {each.name: each.project for each in visible("FeatureView")}
     for family in families:
-        for view in views_to_materialize(platform, library, gallery.get(family, CHAMPION).service):
+        service = gallery.get(family, CHAMPION).service
+        for view in views_to_materialize(platform.online(), library, service):
             # A view that another project shares can only be materialized there.
             yield f"tondo features materialize {view}", views.get(view, EVERYWHERE)
     for deployment in visible("Deployment"):
@@ -69,6 +75,6 @@ def _commands(
         yield predict_command(spec.served_as, request), deployment.project
 
 
-def views_to_materialize(platform: Platform, library: Library, service: str) -> list[str]:
+def views_to_materialize(online: OnlineStore, library: Library, service: str) -> list[str]:
     """The views of a service that are not in the online store."""
-    return not_online(platform, resolve(library, service))
+    return not_online(online, resolve(library, service))

@@ -18,8 +18,10 @@ from tondo.app.diagnostics.service.next_step import views_to_materialize
 from tondo.app.errors import DamagedData
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_cluster
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import without_home
 from tondo.app.installation.services import Service, running_services, started_services
+from tondo.app.installation.settings import Settings
 from tondo.app.streams.results import StreamWorkerHealth
 from tondo.features.definitions.library import Library
 from tondo.serving.arms.split import CURRENT
@@ -90,7 +92,7 @@ def status(platform: Platform) -> list[Row]:
     library = platform.library()
     offline = _offline_features(platform, library, stored)
     deployments = [each for each in stored if each.resource.kind == "Deployment"]
-    live = _look(platform, cluster) if cluster and cluster.alive() else None
+    live = _look(platform.home, platform.settings, cluster) if cluster and cluster.alive() else None
     if not isinstance(live, Live):
         why = "the platform is not running: tondo up"
         down = (replace(_deployment(each), running=DOWN, why=why) for each in deployments)
@@ -99,13 +101,13 @@ def status(platform: Platform) -> list[Row]:
     return [
         _ray(cluster),
         _control(live),
-        *_serving(platform, live),
-        *_api(platform, live),
-        *_services(platform, live),
-        *_actors(platform, library, live),
+        *_serving(platform.settings, live),
+        *_api(platform.settings, live),
+        *_services(platform.home, live),
+        *_actors(platform.settings, library, live),
         *(Row(job, "running", "running", subject=f"{JOBS}{job}") for job in live.jobs),
         *map(_deployment, deployments),
-        *_leaving(platform, stored),
+        *_leaving(platform.home, stored),
         *offline,
     ]
 
@@ -118,13 +120,13 @@ def _stopped(cluster: Cluster | None, problem: str | None) -> Row:
     return Row("ray", UP, "not answering", problem)
 
 
-def _look(platform: Platform, cluster: Cluster) -> Live | str:
+def _look(home: Home, settings: Settings, cluster: Cluster) -> Live | str:
     """The cluster's state, or why there is none; Ray waits a long time for a dead head."""
     answers: SimpleQueue[Live | str] = SimpleQueue()
 
     def query() -> None:
         try:
-            answers.put(_query(platform, cluster))
+            answers.put(_query(home, settings, cluster))
         except Exception as error:
             answers.put(f"{type(error).__name__}: {error}".splitlines()[0])
 
@@ -136,7 +138,7 @@ def _look(platform: Platform, cluster: Cluster) -> Live | str:
         return f"no answer from {cluster.address} in {3 * _SECONDS:g} s"
 
 
-def _query(platform: Platform, cluster: Cluster) -> Live:
+def _query(home: Home, settings: Settings, cluster: Cluster) -> Live:
     from tondo.actors.control.loop import NAME
     from tondo.app.installation.actor_names import STREAM
     from tondo.app.installation.jobs.ray_jobs import running_jobs
@@ -157,11 +159,11 @@ def _query(platform: Platform, cluster: Cluster) -> Live:
         states,
         worker_health(streams, _SECONDS),
         control,
-        {place: _serve_state(app_name(place)) for place in platform.settings.serving.places},
+        {place: _serve_state(app_name(place)) for place in settings.serving.places},
         _answer(partial(running_jobs, cluster), ()),
         _answer(own_replicas, {}),  # the rows of the shared replicas report it
         _serve_state(API)[0],
-        frozenset(without_home(platform.home)),
+        frozenset(without_home(home)),
         _answer(running_services, None),
     )
 
@@ -219,8 +221,8 @@ def _control(live: Live) -> Row:
     return Row("tondo:control", UP, UP, counts + last)
 
 
-def _serving(platform: Platform, live: Live) -> Iterator[Row]:
-    least, most = platform.settings.fewest_replicas, platform.settings.serving.most_replicas
+def _serving(settings: Settings, live: Live) -> Iterator[Row]:
+    least, most = settings.fewest_replicas, settings.serving.most_replicas
     desired = str(least) if most == least else f"{least} to {most}"
     for place, (state, running) in live.serving.items():
         name = f"predictor replicas, tier {place}" if place else "predictor replicas"
@@ -235,16 +237,16 @@ def _serving(platform: Platform, live: Live) -> Iterator[Row]:
         )
 
 
-def _api(platform: Platform, live: Live) -> list[Row]:
-    if platform.settings.http.api == "off":
+def _api(settings: Settings, live: Live) -> list[Row]:
+    if settings.http.api == "off":
         return []
     is_up = live.api == "RUNNING"
     return [Row("control API", UP, UP if is_up else DOWN, "" if is_up else live.api.lower())]
 
 
-def _services(platform: Platform, live: Live) -> Iterator[Row]:
+def _services(home: Home, live: Live) -> Iterator[Row]:
     try:
-        services = started_services(platform.home)
+        services = started_services(home)
     except DamagedData as error:
         yield Row("optional services", UP, "-", f"{error.what}. {error.hint}")
         return
@@ -257,12 +259,12 @@ def _services(platform: Platform, live: Live) -> Iterator[Row]:
             yield Row(service.title, UP, DOWN, f"start it: {service.command} start")
 
 
-def _actors(platform: Platform, library: Library, live: Live) -> list[Row]:
+def _actors(settings: Settings, library: Library, live: Live) -> list[Row]:
     from tondo.app.cluster.service.loop.plane import wanted_actors
     from tondo.app.installation.actor_names import stream_actors
 
     streams = {name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)}
-    rows, caches = [], platform.settings.online.cache_actors
+    rows, caches = [], settings.online.cache_actors
     for name in sorted(wanted_actors(library, caches, live.apart)):
         state = live.actors.get(name, "DEAD")
         is_up = state == "ALIVE"
@@ -307,9 +309,9 @@ def _message_counts(health: StreamWorkerHealth) -> str:
     return f"{text} ({', '.join(others)})" if others else text
 
 
-def _leaving(platform: Platform, stored: tuple[Stored, ...]) -> list[Row]:
+def _leaving(home: Home, stored: tuple[Stored, ...]) -> list[Row]:
     """The models that still answer although their deployment was deleted."""
-    state = load_state(platform.home.serving_state)
+    state = load_state(home.serving_state)
     deployed = deployed_models(each.resource for each in stored)
     models = () if state is None else state.models
     gone = {m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT}
@@ -343,7 +345,9 @@ def _offline_features(
     resources = [each.resource for each in stored]
     families = {r.spec["family"] for r in resources if r.kind == "Deployment"}
     services = {service for family, service in services_of(resources).items() if family in families}
-    views = {v for service in services for v in views_to_materialize(platform, library, service)}
+    views = {
+        v for service in services for v in views_to_materialize(platform.online(), library, service)
+    }
     addresses = {view: f"FeatureView/{view}" for view in sorted(views)}
     return [
         Row(address, "online", "-", f"tondo features materialize {view}", address)

@@ -42,6 +42,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
+from tondo.features.system.clock import Clock
 from tondo.features.system.progress import Advance
 from tondo.features.values.naming import did_you_mean
 
@@ -279,14 +280,14 @@ def _proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
     begun = (
         known.copy()
         if known is not None and is_open
-        else _begun(scope.platform, scope.subject, hashed)
+        else _begun(scope.platform.clock, scope.subject, hashed)
     )
     begun["projects"] = [project for project in scope.projects if project]
     return known, begun
 
 
-def _begun(platform: Platform, subject: Subject, hashed: str) -> UnfinishedErasure:
-    now = platform.clock.now()
+def _begun(clock: Clock, subject: Subject, hashed: str) -> UnfinishedErasure:
+    now = clock.now()
     moment = datetime.fromtimestamp(now / 1e6, UTC)
     return {
         "erasure": f"{moment:%Y%m%d-%H%M%S}-{secrets.token_hex(3)}",

@@ -143,7 +143,7 @@ def exchanged(survey: Survey) -> Iterator[Place]:
 
 def standby(survey: Survey) -> Iterator[Place]:
     """The copy of the home on the storage: replaces what was cleaned in the home."""
-    if is_kept(survey.platform):
+    if is_kept(survey.platform.settings):
         Standby(survey.platform).update()
         yield Place("copy", "of the home, on the storage", "made again", 1, 0)
 

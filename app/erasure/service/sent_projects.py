@@ -37,7 +37,7 @@ def sent_files_with_key(scope: Scope) -> Iterator[Path]:
 
 def _data_files(scope: Scope) -> Iterator[DataFile]:
     for run, verdict in scope.runs():
-        project = sent_for(scope.platform, run.name)
+        project = sent_for(scope.platform.home, run.name)
         if project is None or (verdict.projects and verdict.projects.isdisjoint(scope.users)):
             continue
         for path in sorted(filter(Path.is_file, project.rglob("*"))):

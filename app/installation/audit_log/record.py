@@ -39,6 +39,7 @@ from tondo.app.installation.audit_log.entries import (
 from tondo.app.installation.audit_log.refusal_limits import RefusalLimits, request_action
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import Desk
 from tondo.features.system.files import atomic_write
 from tondo.genai_gateway.records.chain import chained_line, last_line
@@ -99,7 +100,7 @@ def on_record(
     With ``is_sensitive``, only the type of an error is recorded: its text may have personal data.
     """
     change = Change(platform.clock.now(), whoami(), action, kind, name, what, RUNNING).cleaned()
-    attempt, path = Attempt(), _attempts(platform) / f"{uuid4().hex}.{current_work.get()}"
+    attempt, path = Attempt(), _attempts(platform.home) / f"{uuid4().hex}.{current_work.get()}"
     with ExitStack() as held:
         descriptor = None
         try:
@@ -193,16 +194,16 @@ def settle(platform: Platform, *, is_final: bool = False) -> list[Change]:
 def recorded_changes(platform: Platform) -> Iterator[Change]:
     """The lines of the log in the order in which they were written, then the pending entries."""
     end, pending = _snapshot(platform)
-    for position, _, change in lines_after(platform, 0):
+    for position, _, change in lines_after(platform.home, 0):
         if end is not None and position > end:
             break  # it is among the pending ones
         yield change
     yield from pending
 
 
-def lines_after(platform: Platform, position: int) -> Iterator[tuple[int, str, Change]]:
+def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, Change]]:
     """Each line after a byte position: where it ends, its hash and its entry."""
-    with suppress(FileNotFoundError), platform.home.changes.open("rb") as file:
+    with suppress(FileNotFoundError), home.changes.open("rb") as file:
         file.seek(position)
         for line in file:
             if not line.endswith(b"\n"):
@@ -238,14 +239,14 @@ class _Log:
         self, changes: Iterable[tuple[Change, str]], *, is_final: bool = False
     ) -> None:
         """Appends or counts entries, each with its interface; see ``RefusalLimits``."""
-        limits = _read_limits(self._platform)
+        limits = _read_limits(self._platform.home)
         before, lines = limits.to_json(), limits.advance(self._platform.clock.now())
         for change, interface in changes:
             lines += limits.add(change, interface)
         if is_final:
             lines += limits.take_pending()
         if (after := limits.to_json()) != before:
-            path = _limits_file(self._platform)
+            path = _limits_file(self._platform.home)
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             with atomic_write(path) as temporary:
                 temporary.write_bytes(after)
@@ -263,7 +264,7 @@ class _Log:
 
     def append_abandoned(self) -> None:
         """Appends the attempts that no process holds any more."""
-        for path, change, is_held in _open_attempts(self._platform):
+        for path, change, is_held in _open_attempts(self._platform.home):
             if not is_held:
                 self.append([change] if change else [])
                 path.unlink()
@@ -308,25 +309,25 @@ def _end(platform: Platform, path: Path, descriptor: int, change: Change) -> Non
 
 def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, list[Change]]:
     """Where the log ends after settling it, if that is known, and the pending entries then."""
-    if not (_attempts(platform).parent.exists() and platform.home.changes.exists()):
+    if not (_attempts(platform.home).parent.exists() and platform.home.changes.exists()):
         return None, []
     try:
         with _locked(platform) as log:
             log.append_abandoned()
             log.append_limited([], is_final=is_final)
-            return log.end, _pending(platform)
+            return log.end, _pending(platform.home)
     except OSError:  # a full or read-only disk must not keep anybody from reading
-        return None, _pending(platform)
+        return None, _pending(platform.home)
 
 
-def _pending(platform: Platform) -> list[Change]:
-    attempts = [change for _, change, _ in _open_attempts(platform) if change]
-    return [*attempts, *_read_limits(platform).pending()]
+def _pending(home: Home) -> list[Change]:
+    attempts = [change for _, change, _ in _open_attempts(home) if change]
+    return [*attempts, *_read_limits(home).pending()]
 
 
-def _open_attempts(platform: Platform) -> Iterator[tuple[Path, Change | None, bool]]:
+def _open_attempts(home: Home) -> Iterator[tuple[Path, Change | None, bool]]:
     """Each attempt's file, its entry if that was written fully, and whether a process holds it."""
-    for path in sorted(_attempts(platform).glob("*")):
+    for path in sorted(_attempts(home).glob("*")):
         with path.open("rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -337,7 +338,7 @@ def _open_attempts(platform: Platform) -> Iterator[tuple[Path, Change | None, bo
         change = Change(**orjson.loads(states[-1])) if states else None
         if change and change.outcome == RUNNING and not is_held:
             work = path.name.partition(".")[2]
-            if work and Desk(platform.home.work).was_cancelled(work):
+            if work and Desk(home.work).was_cancelled(work):
                 change = replace(change, outcome=CANCELLED)
             else:
                 change = replace(change, outcome=INTERRUPTED, reason=_KILLED)
@@ -351,16 +352,16 @@ def _write_state(descriptor: int, change: Change) -> None:
     os.fsync(descriptor)
 
 
-def _read_limits(platform: Platform) -> RefusalLimits:
+def _read_limits(home: Home) -> RefusalLimits:
     try:
-        return RefusalLimits.from_json(_limits_file(platform).read_bytes())
+        return RefusalLimits.from_json(_limits_file(home).read_bytes())
     except (FileNotFoundError, ValueError, KeyError, TypeError):  # a power cut may empty the file
         return RefusalLimits()
 
 
-def _attempts(platform: Platform) -> Path:
-    return platform.home.run / "audit" / "attempts"
+def _attempts(home: Home) -> Path:
+    return home.run / "audit" / "attempts"
 
 
-def _limits_file(platform: Platform) -> Path:
-    return platform.home.run / "audit" / "refusals.json"
+def _limits_file(home: Home) -> Path:
+    return home.run / "audit" / "refusals.json"

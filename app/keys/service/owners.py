@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import refuse_without
 from tondo.serving.errors import Forbidden
 from tondo.serving.web.access import KINDS
@@ -53,13 +53,12 @@ def check_role(who: Identity, role: str) -> None:
         )
 
 
-def check_patterns(platform: Platform, project: str, only: Sequence[str]) -> None:
+def check_patterns(catalog: Catalog, project: str, only: Sequence[str]) -> None:
     """Raises NotFound for a pattern that matches nothing in the project.
 
     The answer does not depend on what other projects have.
     """
-    with platform.catalog() as catalog:
-        resources = catalog.resources(*SERVED_KINDS, "ModelFamily")
+    resources = catalog.resources(*SERVED_KINDS, "ModelFamily")
     in_project = [each for each in resources if each.project == project]
     # A model can get its key before it is deployed.
     families = (f"models/{each.name}" for each in in_project if each.kind == "ModelFamily")

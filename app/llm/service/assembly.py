@@ -70,7 +70,7 @@ def build_gateway(home: str, replica: str) -> GatewayApp:
     listen_on_own_address()
     platform = at_home(home)
     bring_back(platform.home.provider_secrets)
-    app = make_gateway(platform, replica, open_ledger(platform), RayMeters())
+    app = make_gateway(platform, replica, open_ledger(platform.settings), RayMeters())
     answer_in_one_write()
     FastLane.open(app)
     return app

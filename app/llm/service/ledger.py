@@ -42,11 +42,11 @@ def start_ledger(platform: Platform) -> None:
         on_ray.start_ledger(path, NAMESPACE, placed=beside(platform.home), prepare=prepare)
 
 
-def open_ledger(platform: Platform) -> Ledger:
+def open_ledger(settings: Settings) -> Ledger:
     """Opens the ledger for a replica on the cluster."""
     from tondo.genai_gateway.on_ray import RayLedger, find_ledger
 
-    place = redis_place(platform.settings)
+    place = redis_place(settings)
     if place is None:
         return RayLedger(find_ledger(NAMESPACE))
     from tondo.genai_gateway.money.redis import RedisLedger

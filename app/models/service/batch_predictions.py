@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.large_work import join_with, runner_for
 from tondo.app.data.service.load_lock import load_lock
@@ -68,13 +69,15 @@ def predict_rows(
     quota has no room for them; then nothing is written.
     """
     if is_lake_table(spine):
-        reader = _writing_project(platform, project, version.family)
+        with platform.catalog() as catalog:
+            reader = _writing_project(catalog, project, version.family)
         spine = _stored_name(platform, project, spine)
         spine = batch_table(platform, reader, spine) or spine
     write = partial(_write_predictions, platform, version, spine, time_column, run, advance)
     if not is_lake_table(out):
         return write(format, part, out, project)
-    project = _writing_project(platform, project, version.family)
+    with platform.catalog() as catalog:
+        project = _writing_project(catalog, project, version.family)
     with failure_on_record(platform, "", version.name, "predict", f"out={out}, run={run}"):
         table = predictions_table(platform, project, _stored_name(platform, project, out))
     with on_record(platform, "", version.name, "predict", f"out={table}, run={run}"):
@@ -84,12 +87,11 @@ def predict_rows(
     return done
 
 
-def _writing_project(platform: Platform, project: str, family: str) -> str:
+def _writing_project(catalog: Catalog, project: str, family: str) -> str:
     """The caller's project if it is applied, and otherwise the model's."""
-    with platform.catalog() as catalog:
-        if catalog.find("Project", project) is not None:
-            return project
-        stored = catalog.find("ModelFamily", family)
+    if catalog.find("Project", project) is not None:
+        return project
+    stored = catalog.find("ModelFamily", family)
     return "" if stored is None else stored.resource.project
 
 
@@ -144,7 +146,8 @@ def _write_predictions(
         count = _predict(platform, model, joined, target, advance)
         if is_table:
             predictions = pq.read_table(target)
-            _check_readable(platform, out, predictions)
+            with platform.catalog() as catalog:
+                _check_readable(catalog, out, predictions)
             marks = {TABLE_PROJECT: project, **_origin_marks(lake, spine, out, version.family)}
             with load_lock(quota := StorageQuota.of(platform, project)):
                 quota.check_tables([predictions])
@@ -162,10 +165,9 @@ def _write_predictions(
     }
 
 
-def _check_readable(platform: Platform, table: str, predictions: pa.Table) -> None:
+def _check_readable(catalog: Catalog, table: str, predictions: pa.Table) -> None:
     """Raises BadInput if a source on the table could not place some of the rows in time."""
-    with platform.catalog() as catalog:
-        resources = catalog.resources("Source")
+    resources = catalog.resources("Source")
     sources = (each.definition for each in resources if each.spec["definition"]["table"] == table)
     for source in (each for each in sources if isinstance(each, Source)):
         for name in (source.event_time, source.available_at):

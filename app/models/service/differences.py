@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import TYPE_CHECKING
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
@@ -24,6 +25,9 @@ from tondo.training.package import Package, load_package
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LateTrainer
 
+if TYPE_CHECKING:
+    from tondo.training.artifacts import ArtifactStore
+
 
 def measure_difference(
     platform: Platform, first: ModelVersion, second: ModelVersion, advance: Advance
@@ -39,7 +43,7 @@ def measure_difference(
     if why := label_change(old, new, platform.home.training_sets):
         what = f"{older.name} and {newer.name} are not comparable, because {why}"
         raise BadInput(what, "Compare versions that learned the same label.")
-    packages = {v.name: _package(platform, v) for v in (first, second)}
+    packages = {v.name: _package(platform.artifacts(), v) for v in (first, second)}
     advance("find the rows", 0, 0)
     with recorded_run(platform, newer) as run:
         trainer = LateTrainer(partial(near_trainer, run.model))
@@ -74,9 +78,9 @@ def measure_difference(
     }
 
 
-def _package(platform: Platform, version: ModelVersion) -> Package:
+def _package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
     check_whole(version)
-    return load_package(platform.artifacts().path(version.digest), version.digest)
+    return load_package(artifacts.path(version.digest), version.digest)
 
 
 def _scored(package: Package, test: Split) -> Outcomes:

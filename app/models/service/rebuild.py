@@ -92,7 +92,7 @@ def training_again(platform: Platform, version: ModelVersion, run: RecordedRun) 
     """
     with (
         training_slot(platform, version.family, new_run_id(version.family)),
-        metered(unrecorded_file(platform, version.family)),
+        metered(unrecorded_file(platform.home, platform.clock, version.family)),
         user_errors(import_folders(run.file)[1]),
     ):
         yield
@@ -123,7 +123,7 @@ def _as_trained(platform: Platform, version: ModelVersion, model: CanvasModel) -
 def _code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
     """The model's file as it was: from the recorded commit, or as it is if that is the same."""
     lineage = version.lineage
-    file = model_file(platform, version.family, sent_for(platform, lineage.run_id))
+    file = model_file(platform, version.family, sent_for(platform.home, lineage.run_id))
     project = import_folders(file)[1]
     with tempfile.TemporaryDirectory(prefix="tondo-rebuild-") as folder:
         if lineage.commit and not lineage.dirty and _checked_out(project, lineage.commit, folder):

@@ -13,6 +13,7 @@ from tondo.app.catalog.model_versions import find_version, main_metrics
 from tondo.app.catalog.production import held
 from tondo.app.catalog.run_status import is_open
 from tondo.app.catalog.specs import CHAMPION
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import control
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
@@ -117,7 +118,8 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
         if package.parts:
             extras["parts"] = list(package.parts)
         if package.has_own_code:
-            extras["code"] = _code_of(platform, version, package)
+            with platform.catalog() as catalog:
+                extras["code"] = _code_of(catalog, version, package)
     return {**on_record(gallery, version), "costs": costs, **extras}
 
 
@@ -151,14 +153,13 @@ def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
     ]
 
 
-def _code_of(platform: Platform, version: ModelVersion, package: Package) -> ModelCode:
+def _code_of(catalog: Catalog, version: ModelVersion, package: Package) -> ModelCode:
     """What runs for a version with code of its own, who registered it, and why it is no data."""
     from tondo.training.package.own_code.archive import read_about
     from tondo.training.package.runtimes import FILES
 
     about, line = read_about(package.path / FILES["python"]), version.lineage
-    with platform.catalog() as catalog:
-        run = catalog.find("Run", line.run_id)
+    run = catalog.find("Run", line.run_id)
     by = run.status.detail.get("by") if run else line.origin.get("imported_by")
     code: ModelClass = {}
     for name in ("class", "requirements", "why"):

@@ -16,6 +16,7 @@ from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.control.client import Control, control
 from tondo.app.failures import failure_of
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.results.drift import (
@@ -76,8 +77,8 @@ def _act_on(
 
     ``before`` is the detail of the monitor's status until now.
     """
-    unconfirmed = _unconfirmed(results(platform, result.monitor), result)
-    keep_result(platform, result, unconfirmed)
+    unconfirmed = _unconfirmed(results(platform.home, result.monitor), result)
+    keep_result(platform.home, result, unconfirmed)
     alert = alert_of(result, decisions)
     if not alert and unconfirmed:
         alert = before.get("alert") or ""  # too few rows do not show that the drift is gone
@@ -187,25 +188,25 @@ def _phase(result: DriftResult) -> str:
     return DRIFTED if result.evidence.drifted else STEADY
 
 
-def keep_result(platform: Platform, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
+def keep_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
     """Adds the result of a check to those of its monitor, with the drift that it left open."""
     data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed)}
     if not unconfirmed:
         del data["unconfirmed"]
-    path = _path(platform, result.monitor)
+    path = _path(home, result.monitor)
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_whole(path, [*results(platform, result.monitor), data][-_KEPT:])
+    write_whole(path, [*results(home, result.monitor), data][-_KEPT:])
 
 
-def results(platform: Platform, monitor: str) -> list[RecordedDriftCheck]:
+def results(home: Home, monitor: str) -> list[RecordedDriftCheck]:
     """What the latest checks of a monitor found, the oldest first."""
-    path = _path(platform, monitor)
+    path = _path(home, monitor)
     if not path.exists():
         return []
     data: list[RecordedDriftCheck] = orjson.loads(path.read_bytes())
     return data
 
 
-def _path(platform: Platform, monitor: str) -> Path:
+def _path(home: Home, monitor: str) -> Path:
     """A file among the statistics, because segments may name entities: an erasure removes both."""
-    return platform.home.statistics / f"{monitor}.drift"
+    return home.statistics / f"{monitor}.drift"

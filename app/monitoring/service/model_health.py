@@ -10,6 +10,7 @@ from tondo.app.catalog.production import held
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import deployed_models, projects_in
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
 from tondo.app.monitoring.results.quality import ModelHealth
 from tondo.app.monitoring.service.served_check import latest_check
@@ -31,7 +32,7 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
         phases = defaultdict[str, dict[str, str]](dict)
         for monitor in catalog.list("Monitor"):
             phases[monitor.resource.spec["family"]][monitor.resource.name] = monitor.status.phase
-        deployed = _deployed(platform, resources, phases, now)
+        deployed = _deployed(platform.home, resources, phases, now)
         for name in [family] if family else gallery.families():
             version = find_version(gallery, name)
             owner = _owner(resources, version)
@@ -54,17 +55,17 @@ def _owner(resources: Mapping[str, Resource], version: ModelVersion) -> str:
 
 
 def _deployed(
-    platform: Platform,
+    home: Home,
     resources: Mapping[str, Resource],
     phases: Mapping[str, dict[str, str]],
     now: int,
 ) -> dict[str, Deployed]:
     """What is known of the deployments, by family."""
-    counts = LevelLedger(platform.home.levels).lately(WINDOW, now)
+    counts = LevelLedger(home.levels).lately(WINDOW, now)
     projects, deployed = projects_in(resources.values()), dict[str, Deployed]()
     for model, (resource, spec) in deployed_models(resources.values()).items():
         project, family = projects[resource.project], resources.get(f"ModelFamily/{spec.family}")
-        check = latest_check(platform, family.spec["service"] if family else "")
+        check = latest_check(home, family.spec["service"] if family else "")
         fallback = spec.fallback
         deployed[spec.family] = Deployed(
             tier=project.tier,

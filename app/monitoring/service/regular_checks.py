@@ -11,6 +11,7 @@ import orjson
 from tondo.app.catalog.served_models import served_models, services_of
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.monitoring.service.served_check import latest_check
@@ -50,42 +51,42 @@ class RegularChecks:
         for stored in deployments:
             service = services.get(stored.resource.spec["family"], "")
             if stored.resource.name in asked and service:
-                times[service] = _due(self.platform, service, stored.created_at)
+                times[service] = _due(self.platform.home, service, stored.created_at)
         due = min(times, key=times.__getitem__, default="")
         if not due or now < times[due]:
             return False
-        attempts = _attempts(self.platform, due)[0]
+        attempts = _attempts(self.platform.home, due)[0]
         if not self.check(due):
             return False
         self.platform.home.checks.mkdir(parents=True, exist_ok=True)
-        write_whole(_path(self.platform, due), {"count": attempts + 1, "at": now})
+        write_whole(_path(self.platform.home, due), {"count": attempts + 1, "at": now})
         return True
 
 
-def failed_attempts(platform: Platform, service: str) -> int:
+def failed_attempts(home: Home, service: str) -> int:
     """How many checks of a service in a row have ended without a result; the latest may run."""
-    return max(_attempts(platform, service)[0] - 1, 0)
+    return max(_attempts(home, service)[0] - 1, 0)
 
 
-def _due(platform: Platform, service: str, deployed_at: int) -> int:
+def _due(home: Home, service: str, deployed_at: int) -> int:
     """When to check a service (UTC µs). One whose check fails must not keep the others waiting."""
-    attempts, at = _attempts(platform, service)
+    attempts, at = _attempts(home, service)
     if attempts:
         return at + backoff(attempts - 1, _RETRY, DAY)
-    last = latest_check(platform, service)
+    last = latest_check(home, service)
     return (deployed_at if last is None else last["at"]) + DAY
 
 
-def _attempts(platform: Platform, service: str) -> tuple[int, int]:
+def _attempts(home: Home, service: str) -> tuple[int, int]:
     """How many checks were started since the last result, and when the latest was (UTC µs)."""
     try:
-        attempts = orjson.loads(_path(platform, service).read_bytes())
+        attempts = orjson.loads(_path(home, service).read_bytes())
     except (FileNotFoundError, ValueError):
         return 0, 0
-    last = latest_check(platform, service)
+    last = latest_check(home, service)
     has_result = last is not None and last["at"] >= attempts["at"]
     return (0, 0) if has_result else (attempts["count"], attempts["at"])
 
 
-def _path(platform: Platform, service: str) -> Path:
-    return platform.home.checks / f"{service}.json.attempts"
+def _path(home: Home, service: str) -> Path:
+    return home.checks / f"{service}.json.attempts"

@@ -15,6 +15,7 @@ from tondo.app.data.service.online import land
 from tondo.app.data.service.served_log import FamilyFilter, logged_row
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.results.served import (
     ConsistencyCheck,
@@ -33,6 +34,7 @@ from tondo.features.offline.upkeep import KeptLake
 from tondo.features.online import consistency
 from tondo.features.online.consistency import Logged
 from tondo.features.online.rejoined import rejoined
+from tondo.features.system.clock import Clock
 from tondo.features.system.progress import Advance
 from tondo.serving.prediction_logs.records import fixed_columns
 
@@ -50,14 +52,14 @@ def check(platform: Platform, library: Library, service: str, advance: Advance) 
     advance("reading the prediction log", 1, 3)
     parts = list(_parts(platform, lake, plan))
     if not parts:
-        keep_check(platform, service, 0, 0)
+        keep_check(platform.home, platform.clock, service, 0, 0)
         raise NotFound(
             f"no prediction of service {service!r} is in the log",
             "Send a request to a model that reads this service.",
         )
     advance("recomputing", 2, 3)
-    report = consistency.together([_compared(platform, lake, *part) for part in parts])
-    keep_check(platform, service, report.values, report.mismatches)
+    report = consistency.together([_compared(platform.clock, lake, *part) for part in parts])
+    keep_check(platform.home, platform.clock, service, report.values, report.mismatches)
     advance("done", 3, 3)
     return _checked(service, report, served_log.log_rows(lake, plan))
 
@@ -79,14 +81,14 @@ def _parts(
 
 
 def _compared(
-    platform: Platform, lake: KeptLake, plan: ServicePlan, logged: Logged
+    clock: Clock, lake: KeptLake, plan: ServicePlan, logged: Logged
 ) -> consistency.ConsistencyReport:
     snapshots = read_snapshots(plan, lake)
     sources = {
         name: partial(events_of(source, lake).pieces, snapshots[source.table])
         for name, (source, _) in columns_read(plan).items()
     }
-    logged = consistency.comparable(plan, lake, logged, platform.clock.now())
+    logged = consistency.comparable(plan, lake, logged, clock.now())
     return consistency.check_in_pieces(plan, sources, logged, partial(rejoined, lake))
 
 
@@ -118,33 +120,33 @@ def _checked(service: str, report: consistency.ConsistencyReport, logged: int) -
     }
 
 
-def keep_check(platform: Platform, service: str, values: int, mismatches: int) -> None:
+def keep_check(home: Home, clock: Clock, service: str, values: int, mismatches: int) -> None:
     """Stores the time and result of a check of a service's served values."""
-    path = platform.home.checks / f"{service}.json"
+    path = home.checks / f"{service}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
     record: RecordedConsistencyCheck = {
-        "at": platform.clock.now(),
+        "at": clock.now(),
         "values": values,
         "mismatches": mismatches,
     }
     write_whole(path, record)
 
 
-def latest_check(platform: Platform, service: str) -> RecordedConsistencyCheck | None:
+def latest_check(home: Home, service: str) -> RecordedConsistencyCheck | None:
     """The time ``at`` of a service's last check, with its ``values`` and ``mismatches``."""
-    path = platform.home.checks / f"{service}.json"
+    path = home.checks / f"{service}.json"
     if not path.exists():
         return None
     last: RecordedConsistencyCheck = orjson.loads(path.read_bytes())
     return last
 
 
-def consistency_gate(platform: Platform, service: str, within: int) -> Verdict:
+def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> Verdict:
     """Allows a new version only after a recent check of its service without mismatches.
 
     A refusal is temporary, so the gate is asked again every minute.
     """
-    hint, last = f"Run: tondo features check {service}", latest_check(platform, service)
+    hint, last = f"Run: tondo features check {service}", latest_check(home, service)
     if last is None:
         return Verdict(f"the served features of {service} have not been checked", hint, again=True)
     time, why = written(last["at"]), ""
@@ -153,7 +155,7 @@ def consistency_gate(platform: Platform, service: str, within: int) -> Verdict:
     elif last["mismatches"]:
         wrong = f"{last['mismatches']} of {last['values']} served features of {service}"
         why = f"{wrong} were wrong in the last check ({time})"
-    elif platform.clock.now() - last["at"] > within:
+    elif clock.now() - last["at"] > within:
         why = f"the served features of {service} were last checked at {time}"
         why += f", more than {duration(within)} ago"
     return Verdict(why, hint, again=True) if why else Verdict()

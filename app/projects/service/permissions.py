@@ -12,7 +12,9 @@ from tondo.app.catalog.names import with_own_names
 from tondo.app.catalog.namespaces import GLOBAL_KINDS
 from tondo.app.catalog.reads import addresses_read, is_within
 from tondo.app.catalog.resources import Resource, read_document
+from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import Settings
 from tondo.app.operations.permissions import refuse_without
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.operations.subjects import home_of
@@ -30,7 +32,8 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
         each if isinstance(each, Resource) else _without_origin(each, number)
         for number, each in enumerate(documents)
     ]
-    current = _current(platform)
+    with platform.catalog() as catalog:
+        current = _current(catalog)
     placed = [replace(each, project=home_of(each, {})) for each in resources]
     for project in {each.project for each in placed}:
         refuse_without(who, Role.VIEWER, project)
@@ -42,7 +45,7 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
             refuse_without(who, Role.VIEWER, home_of(known, {}))
     if who.may(Role.OPERATOR, EVERYWHERE):
         return named
-    _refuse_addresses(platform, who, named)
+    _refuse_addresses(platform.settings, who, named)
     applied = [*former, *current.values()]
     reach = Reach([*current.values(), *named], tables=platform.tables(), applied=applied)
     for resource in named:
@@ -69,11 +72,9 @@ def _former(platform: Platform, who: Identity) -> list[Resource]:
         return [resource for kind in kinds for resource in catalog.replaced(kind)]
 
 
-def _refuse_addresses(platform: Platform, who: Identity, resources: Sequence[Resource]) -> None:
+def _refuse_addresses(settings: Settings, who: Identity, resources: Sequence[Resource]) -> None:
     """Raises Forbidden for places outside that only operators may read, before they are opened."""
-    allowed = [
-        place.strip() for place in platform.settings.lake.outside.split(",") if place.strip()
-    ]
+    allowed = [place.strip() for place in settings.lake.outside.split(",") if place.strip()]
     for address in set[str]().union(*map(addresses_read, resources)):
         if not is_within(address, allowed):
             raise Forbidden(
@@ -82,16 +83,16 @@ def _refuse_addresses(platform: Platform, who: Identity, resources: Sequence[Res
             )
 
 
-def _current(platform: Platform) -> dict[str, Resource]:
-    with platform.catalog() as catalog:
-        return {stored.resource.address: stored.resource for stored in catalog.list()}
+def _current(catalog: Catalog) -> dict[str, Resource]:
+    return {stored.resource.address: stored.resource for stored in catalog.list()}
 
 
 def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -> None:
     """Raises Forbidden if a caller may not make one of the changes."""
     if who.may(Role.OPERATOR, EVERYWHERE):
         return
-    current = _current(platform)
+    with platform.catalog() as catalog:
+        current = _current(catalog)
     resources = {resource.address: resource for resource in change.resources}
     with platform.gallery() as gallery:
         families = gallery.families()

@@ -14,9 +14,10 @@ from secrets import token_hex
 
 import orjson
 
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.quotas.policy.usage import WINDOW
+from tondo.features.system.clock import Clock
 from tondo.features.system.compute_time import ComputeTime, Meter
 
 USAGE_FILE = "compute.json"
@@ -93,25 +94,25 @@ def metered(file: Path) -> Iterator[Usage]:
             save()
 
 
-def unrecorded_file(platform: Platform, family: str) -> Path:
+def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
     """A new usage file for work that trains without a run, such as a rebuild."""
-    folder, now = platform.home.training / _UNRECORDED, platform.clock.now()
+    folder, now = home.training / _UNRECORDED, clock.now()
     folder.mkdir(parents=True, exist_ok=True)
-    for began, _, file in _unrecorded_files(platform):
+    for began, _, file in _unrecorded_files(home):
         if began < now - WINDOW:
             file.unlink(missing_ok=True)
     return folder / f"{now}-{token_hex(4)}-{family}.json"
 
 
-def unrecorded_usage(platform: Platform, since: int) -> Iterator[tuple[str, ComputeTime]]:
+def unrecorded_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
     """The model family and compute time of all such work since a time (UTC µs)."""
-    for began, family, file in _unrecorded_files(platform):
+    for began, family, file in _unrecorded_files(home):
         if began >= since and (time := saved_usage(file)) is not None:
             yield family, time
 
 
-def _unrecorded_files(platform: Platform) -> Iterator[tuple[int, str, Path]]:
-    for file in (platform.home.training / _UNRECORDED).glob("[0-9]*-*-*.json"):
+def _unrecorded_files(home: Home) -> Iterator[tuple[int, str, Path]]:
+    for file in (home.training / _UNRECORDED).glob("[0-9]*-*-*.json"):
         began, _, family = file.stem.split("-", 2)
         yield int(began), family, file
 

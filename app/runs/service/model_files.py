@@ -7,10 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import project_here
+from tondo.app.installation.home import Home
 from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.system.project_folders import DEFINITIONS_FILE, import_folders
@@ -26,7 +28,8 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     origin = Path(applied.resource.origin) if applied and applied.resource.origin else None
     if origin is not None and origin.exists() and not in_ray_job():
         return origin
-    folders = _projects(platform, applied.resource.project if applied else "")
+    with platform.catalog() as catalog:
+        folders = _projects(catalog, applied.resource.project if applied else "")
     try:
         return _find(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
@@ -46,19 +49,19 @@ def latest_sent(platform: Platform, family: str) -> Path | None:
         return None
     with platform.gallery() as gallery:
         versions = gallery.list(family)
-    projects = (sent_for(platform, version.lineage.run_id) for version in reversed(versions))
+    projects = (sent_for(platform.home, version.lineage.run_id) for version in reversed(versions))
     return next(filter(None, projects), None)
 
 
-def sent_for(platform: Platform, run_id: str) -> Path | None:
+def sent_for(home: Home, run_id: str) -> Path | None:
     """The project that was sent for a run, if one was."""
-    folder = sent_to(platform, run_id)
+    folder = sent_to(home, run_id)
     return folder if run_id and folder.is_dir() else None
 
 
-def sent_to(platform: Platform, run_id: str) -> Path:
+def sent_to(home: Home, run_id: str) -> Path:
     """Where the project is that is sent for a run."""
-    return platform.home.training / run_id / "project"
+    return home.training / run_id / "project"
 
 
 def _find(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
@@ -74,11 +77,10 @@ def _find(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
             raise
 
 
-def _projects(platform: Platform, project: str) -> list[Path]:
+def _projects(catalog: Catalog, project: str) -> list[Path]:
     """Where to look for a model. Looking runs code, so other projects are left out if possible."""
     here = Path.cwd()
-    with platform.catalog() as catalog:
-        projects = [each for each in catalog.resources("Project") if project in ("", each.name)]
+    projects = [each for each in catalog.resources("Project") if project in ("", each.name)]
     applied = [Path(each.origin) for each in projects if each.origin]
     nearby = sorted(path.parent for path in here.glob(f"examples/*/{DEFINITIONS_FILE}"))
     # In a Ray job, the current folder is the uploaded code, which is the code to run.

@@ -181,7 +181,7 @@ class Run:
         if model.without and self.recorded_inputs is None:
             check_left_out(model, self._rows.plans()[model.service])
         if self.request.search is not None:
-            check_search(self.request.search, model, self.platform)
+            check_search(self.request.search, model, self.platform.settings)
         if self.cluster is not None and self.cluster.owned:  # a joined one may still grow
             check_fit(model, nodes_of(connect(self.cluster)))
         return self._result_of(model)
@@ -209,7 +209,15 @@ class Run:
             stepper = run_steps(model, inputs, ports, self.request.last or STEPS[-1])
             return results.unregistered(model, stepper, self.request.sample)
         if self.request.search is not None:
-            model = searched(self.request.search, model, self.platform, inputs, ports, self.cluster)
+            model = searched(
+                self.request.search,
+                model,
+                self.platform.home,
+                self.platform.settings,
+                inputs,
+                ports,
+                self.cluster,
+            )
         digest = results.inputs_digest(model, inputs)
         if self.request.if_new and (same := results.version_from(self.platform, digest)):
             return results.nothing_new(model.family, same, self.request.run_id)
@@ -224,7 +232,7 @@ class Run:
         if promoted and replaced is not None and replaced not in inputs.parents:
             warning = replacement_warning(result.version, gallery.get(model.family, replaced))
             result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
-        offline = not_online(self.platform, inputs.plans[self.model.service])
+        offline = not_online(self.platform.online(), inputs.plans[self.model.service])
         return results.registered(result, self.request.run_id, promoted, offline, digest)
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:

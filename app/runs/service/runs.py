@@ -28,9 +28,11 @@ from tondo.app.control.client import Control, control
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result
 from tondo.app.installation.run_lookup import stored_run
+from tondo.app.installation.settings import Settings
 from tondo.app.runs.results import ListedRun, RunDetails, RunOutputs, RunState, TrainingResult
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
 from tondo.app.runs.service.costs import run_costs
@@ -122,18 +124,18 @@ def current_state(platform: Platform, run: Stored) -> Stored:
         return run
     if platform.cluster() is not None or is_at_work(platform.home.training / run.resource.name):
         return run
-    return without_process(platform, run)
+    return without_process(platform.home, platform.settings, run)
 
 
-def without_process(platform: Platform, run: Stored) -> Stored:
+def without_process(home: Home, settings: Settings, run: Stored) -> Stored:
     """The run as it is after the death of its process: failed, or cancelled if it was to be."""
-    folder = platform.home.training / run.resource.name
+    folder = home.training / run.resource.name
     by = cancelled_by(folder)
     phase, message = (CANCELLED, f"cancelled by {by}") if by else (FAILED, LOST)
     at = max(run.created_at, last_sign(folder))
     time = saved_usage(folder / USAGE_FILE)
     costs: Mapping[str, object]
-    costs = {} if time is None else run_costs(time, platform.settings.training)
+    costs = {} if time is None else run_costs(time, settings.training)
     return replace(run, status=ended(run, phase, message, at, **costs))
 
 
@@ -155,7 +157,7 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
     except NotFound:  # it was cancelled before its process could record that it began
         return {"run": name, "phase": CANCELLED, "message": f"cancelled by {by}"}
     if run.status.phase in OPEN and not is_at_work(folder):
-        run = without_process(platform, run)
+        run = without_process(platform.home, platform.settings, run)
         with control(platform, "tondo runs cancel") as commands:
             record_run(commands, name, run.resource.spec, run.status)
     return _row(run)

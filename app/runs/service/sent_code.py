@@ -6,15 +6,15 @@ from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput
-from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import project_here
+from tondo.app.installation.settings import Settings
 from tondo.app.operations.permissions import ANY_PROJECT, forbidden, refuse_without
 from tondo.app.projects.service.sending import unpack
 from tondo.serving.errors import Forbidden
 
 
 def project_in(
-    platform: Platform, who: Identity, code: str, folder: Path, project: str, instead: str = ""
+    settings: Settings, who: Identity, code: str, folder: Path, project: str, instead: str = ""
 ) -> Path:
     """The project folder ``code``, or ``folder`` with the files of a packed one.
 
@@ -22,7 +22,7 @@ def project_in(
     """
     if Path(code).is_dir():  # it is on this machine
         return Path(code)
-    refuse_code(platform, who, project, instead)
+    refuse_code(settings, who, project, instead)
     unpack(Path(code), folder, project)
     named = project_here(folder)
     if project not in ("", EVERYWHERE) and named != project:  # its names would be meant there
@@ -31,12 +31,12 @@ def project_in(
     return folder
 
 
-def refuse_code(platform: Platform, who: Identity, project: str | None, instead: str = "") -> None:
+def refuse_code(settings: Settings, who: Identity, project: str | None, instead: str = "") -> None:
     """Raises Forbidden unless the caller may send code for a project; with None, for any project.
 
     ``instead`` is a sentence on how to go on without sending code.
     """
-    setting = platform.settings.training.sent_code
+    setting = settings.training.sent_code
     if setting == "off":
         what = "sending code is turned off: this platform runs only code that is on its machine"
         hint = "Ask an operator to apply the project there, or to change training.sent_code."

@@ -14,8 +14,10 @@ from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.submitters import current_job
+from tondo.app.installation.settings import Settings
 from tondo.app.quotas.policy.usage import WINDOW, Used, deployments_of, quotas_of, spent, used
 from tondo.app.quotas.service.data_usage import usage_under
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
@@ -134,7 +136,9 @@ def _used(
     now, cluster = platform.clock.now(), platform.cluster()
     runs, open_runs = defaultdict[str, list[Stored]](list), defaultdict[str, set[str]](set)
     for run in catalog.created_since("Run", now - WINDOW):
-        runs[homes.get(run.resource.spec["model"], "")].append(_with_hours(platform, run))
+        runs[homes.get(run.resource.spec["model"], "")].append(
+            _with_hours(platform.home, platform.settings, run)
+        )
     open_jobs = {} if cluster is None else ray_jobs.open_metadata(cluster)
     busy = {
         (each.get(ray_jobs.PROJECT, ""), each.get(ray_jobs.PARENT, ""))
@@ -149,7 +153,7 @@ def _used(
             open_runs[project].add(f"Job/{id}")
     usage = defaultdict[str, Used](Used)
     usage |= {p: used(runs[p], open_runs[p] - {besides}, now) for p in {*runs, *open_runs}}
-    for family, time in unrecorded_usage(platform, now - WINDOW):
+    for family, time in unrecorded_usage(platform.home, now - WINDOW):
         before = usage[homes.get(family, "")]
         usage[homes.get(family, "")] = replace(
             before,
@@ -175,25 +179,27 @@ def _open_trainings(
         if not (has_lost_job or has_exited(folder)):
             yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
     for id, about in open_jobs.items():
-        if (name := id.removeprefix(job_of(""))) != id and not _has_ended(platform, catalog, name):
+        if (name := id.removeprefix(job_of(""))) != id and not _has_ended(
+            platform.home, catalog, name
+        ):
             yield Slot(name, about.get("model") or family_of(name), about.get(ray_jobs.PARENT, ""))
 
 
-def _has_ended(platform: Platform, catalog: Catalog, name: str) -> bool:
+def _has_ended(home: Home, catalog: Catalog, name: str) -> bool:
     """Whether a run is over although its job, which takes a few more seconds to exit, is not."""
     run = catalog.find("Run", name)
     if run is None or run.status.phase in OPEN:
         return False
     # A search that was interrupted can be resumed under the same id.
-    is_search = (platform.home.training / name / "search").exists()
+    is_search = (home.training / name / "search").exists()
     return run.status.phase in (SUCCEEDED, UNCHANGED) or not is_search
 
 
-def _with_hours(platform: Platform, run: Stored) -> Stored:
+def _with_hours(home: Home, settings: Settings, run: Stored) -> Stored:
     """The run with the time that it has used so far, if it is running or was killed."""
     if "cpuSeconds" in run.status.detail:
         return run
-    time = saved_usage(platform.home.training / run.resource.name / USAGE_FILE)
+    time = saved_usage(home.training / run.resource.name / USAGE_FILE)
     costs: Mapping[str, object]
-    costs = {} if time is None else run_costs(time, platform.settings.training)
+    costs = {} if time is None else run_costs(time, settings.training)
     return replace(run, status=replace(run.status, detail={**run.status.detail, **costs}))

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, connect, quiet_ray
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import kept_near, without_home
+from tondo.app.installation.settings import Settings
 from tondo.app.runs.service.apart_steps import task_options
 from tondo.app.runs.service.request import Search
 from tondo.app.runs.service.trainers import near_trainer
@@ -37,9 +38,9 @@ _SAME = (
 """Names of the same parameter. If it gets both, XGBoost silently ignores the first."""
 
 
-def check_search(search: Search, model: CanvasModel, platform: Platform) -> None:
+def check_search(search: Search, model: CanvasModel, settings: Settings) -> None:
     """Raises BadInput if nothing is to be searched, or a trial could not have an extreme value."""
-    plan = _plan(search, model, platform)
+    plan = _plan(search, model, settings)
     if search.method == "pbt" and model.framework != "xgboost":
         raise BadInput(
             f"population based training cannot continue models of {model.framework}",
@@ -58,7 +59,8 @@ def check_search(search: Search, model: CanvasModel, platform: Platform) -> None
 def searched(
     search: Search,
     model: CanvasModel,
-    platform: Platform,
+    home: Home,
+    settings: Settings,
     inputs: RunInputs,
     ports: RunPorts,
     cluster: Cluster | None,
@@ -72,15 +74,15 @@ def searched(
             return None
         connect(cluster)
         if search.method == "pbt":  # its trials continue each other's files
-            return Workers(_bundle(kept_near(platform.home, needed)))
-        return Workers(_bundle(needed), own_disks=bool(without_home(platform.home)))
+            return Workers(_bundle(kept_near(home, needed)))
+        return Workers(_bundle(needed), own_disks=bool(without_home(home)))
 
     with _own_ray() if search.method == "pbt" and cluster is None else nullcontext():
         from tondo.training.tuning.choosing import choose
         from tondo.training.tuning.on_ray import Ports, Workers
 
         search_ports = Ports(near_trainer(model), ports.clock, ports.report, workers)
-        return choose(model, inputs, _plan(search, model, platform), search_ports)
+        return choose(model, inputs, _plan(search, model, settings), search_ports)
 
 
 @contextmanager
@@ -110,7 +112,7 @@ def _bundle(options: Mapping[str, Any]) -> PlacementGroupFactory:
     return PlacementGroupFactory([needed], bundle_label_selector=labels)
 
 
-def _plan(search: Search, model: CanvasModel, platform: Platform) -> Plan:
+def _plan(search: Search, model: CanvasModel, settings: Settings) -> Plan:
     space, _ = read_space({**model.search, **search.space})
     if not space:
         raise BadInput(
@@ -125,7 +127,7 @@ def _plan(search: Search, model: CanvasModel, platform: Platform) -> Plan:
         search.method,
         search.halving,
         math.inf if search.duration is None else search.duration / SECOND,
-        _seconds_for(search.cost, _needed(model), platform),
+        _seconds_for(search.cost, _needed(model), settings),
     )
 
 
@@ -134,11 +136,11 @@ def _needed(model: CanvasModel) -> Resources:
     return model.step_resources.get("train", model.resources)
 
 
-def _seconds_for(cost: float | None, resources: Resources, platform: Platform) -> float:
+def _seconds_for(cost: float | None, resources: Resources, settings: Settings) -> float:
     """How many seconds of training an amount pays for."""
     if cost is None:
         return math.inf
-    prices = platform.settings.training
+    prices = settings.training
     hourly = resources.cpus * prices.cpu_hour_price + resources.gpus * prices.gpu_hour_price
     if not hourly:
         raise BadInput(

@@ -8,9 +8,11 @@ from dataclasses import dataclass
 
 from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import MINUTE
 from tondo.features.errors import DamagedData
+from tondo.features.system.clock import Clock
 from tondo.serving.environment import observes_haproxy
 from tondo.serving.front_door import on_ray as doors
 from tondo.serving.front_door.last_reports import await_new_reports
@@ -32,17 +34,17 @@ def has_reporting_doors() -> bool:
     return bool(doors.reports())
 
 
-def publish_saved_state(platform: Platform) -> None:
+def publish_saved_state(home: Home) -> None:
     """Tells the front doors what is deployed, according to the file that replicas start from."""
     with suppress(DamagedData):  # the replicas report it
-        if (state := load_state(platform.home.serving_state)) is not None:
+        if (state := load_state(home.serving_state)) is not None:
             doors.publish_deployed(deployed_in(state))
 
 
-def read_last_counts(platform: Platform, levels: LevelLedger) -> bool:
+def read_last_counts(clock: Clock, levels: LevelLedger) -> bool:
     """Adds the front doors' counts to the ledger; returns whether all of them were up to date."""
     is_complete = await_new_reports(doors.reports, _LAST_REPORT_TIMEOUT_S)
-    levels.observe(doors.reports(), platform.clock.now())
+    levels.observe(doors.reports(), clock.now())
     return is_complete
 
 
@@ -59,7 +61,7 @@ class FrontDoors:
         with suppress(FileNotFoundError):
             changed = self.platform.home.serving_state.stat().st_mtime_ns
             if changed != self._published:
-                publish_saved_state(self.platform)
+                publish_saved_state(self.platform.home)
                 self._published = changed
         reports = doors.reports()
         self.levels.observe(reports, self.platform.clock.now())

@@ -58,7 +58,7 @@ def _drift(platform: Platform, segment: str) -> None:
             for each in ("", segment)
         )
         report = DriftReport(columns, (segment,))
-        keep_result(platform, DriftResult("watch", "shop.fraud", 1, (0, until), 500, report))
+        keep_result(platform.home, DriftResult("watch", "shop.fraud", 1, (0, until), 500, report))
 
 
 def _answers(platform: Platform, card: str) -> None:

@@ -69,7 +69,9 @@ class ControlBench:
             self.judge,
             clock=self.clock,
             state_file=self.folder / "serving.json",
-            gate=lambda name, within: consistency_gate(self.platform, name, within),
+            gate=lambda name, within: consistency_gate(
+                self.platform.home, self.platform.clock, name, within
+            ),
             chores=self.chores,
             own=self.own,
             spent=lambda model, availability: model in self.spent,

@@ -97,7 +97,7 @@ def test_an_error_tells_what_and_how_to_mend_it() -> None:
     except KeyError as error:
         other = failed("x", error, 1.0)
     assert other.lines[0] == "KeyError: 'gap'"
-    assert "test_app_demo_report" in other.data["trace"]
+    assert "test_demo_report" in other.data["trace"]
     assert not other.held
 
 

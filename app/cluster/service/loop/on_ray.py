@@ -51,10 +51,12 @@ from tondo.app.installation.actor_names import CACHE, EVENTS, PREDICTIONS, STREA
 from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names, haproxy_binary
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.entry_point import BACKGROUND
+from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.outcomes import Outcome, outcome
 from tondo.app.installation.jobs.ray_jobs import CHORES, forget, open_jobs, submit
 from tondo.app.installation.jobs.work import Desk
 from tondo.app.installation.other_nodes import Follower, Publisher, disown, keep, without_home
+from tondo.app.installation.settings import Settings
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import keep_inputs
@@ -69,6 +71,7 @@ from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
+from tondo.features.system.clock import Clock
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own, Whose
 from tondo.serving.front_door.on_ray import publish_deployed
@@ -91,7 +94,7 @@ def build_plane(home: str) -> ControlPlane:
     settings = platform.settings.control
     catalog = platform.catalog_writer("the control actor")
     gallery = platform.gallery_writer("the control actor")
-    if is_kept(platform):  # and no other machine can have the home now
+    if is_kept(platform.settings):  # and no other machine can have the home now
         keep(Standby(platform).update, _STANDBY_S)
     tables = PublishedTables(platform) if platform.settings.lake.catalog else None
     if tables is not None:
@@ -121,8 +124,8 @@ def build_plane(home: str) -> ControlPlane:
         chores=chores,
         report=partial(chores.report, "Reconcile"),
         caches=platform.settings.online.cache_actors,
-        gate=partial(consistency_gate, platform),
-        spent=partial(budget_is_spent, platform),
+        gate=partial(consistency_gate, platform.home, platform.clock),
+        spent=partial(budget_is_spent, platform.home, platform.clock),
         own=RayOwnReplicas(platform),
     )
 
@@ -156,7 +159,10 @@ def _chores(
             "BeginRun": (_OFTEN, schedules),
             "RetryRun": (_OFTEN, TrainingRetries(platform, catalog, partial(begin_once, platform))),
             "Materialize": (_OFTEN, ViewSchedules(catalog, clock, RayMaterializations(ray_jobs))),
-            "ReadOutcomes": (_OFTEN, partial(read_outcomes, platform, levels)),
+            "ReadOutcomes": (
+                _OFTEN,
+                partial(read_outcomes, platform.clock, platform.settings, levels),
+            ),
             "KeepInputs": (5 * MINUTE, partial(keep_inputs, platform)),
             "RemoveOldWork": (HOUR, Desk(platform.home.work).tidy),
             "NoteOutages": (3 * SECOND, partial(alerting.note_outages, outages)),
@@ -224,24 +230,26 @@ class RayMaterializations:
         return self.jobs.outcome("materialize", view)
 
 
-def read_outcomes(platform: Platform, levels: LevelLedger) -> None:
+def read_outcomes(clock: Clock, settings: Settings, levels: LevelLedger) -> None:
     """Reads the replicas' counts. If they do not answer, the next reading catches up."""
-    add_replica_counts(platform, levels, counts_at_front_door())
+    add_replica_counts(clock, settings, levels, counts_at_front_door())
 
 
-def add_replica_counts(platform: Platform, levels: LevelLedger, has_front_door: bool) -> bool:
+def add_replica_counts(
+    clock: Clock, settings: Settings, levels: LevelLedger, has_front_door: bool
+) -> bool:
     """Adds to the ledger what only replicas can count, which is everything without HAProxy.
 
     Returns whether they answered.
     """
-    places = platform.settings.serving.places
+    places = settings.serving.places
     reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, has_front_door)
     if reports is None:
         return False
     if has_front_door:
-        levels.add({report.id: report.counts for report in reports}, platform.clock.now())
+        levels.add({report.id: report.counts for report in reports}, clock.now())
     else:
-        levels.observe(reports, platform.clock.now())
+        levels.observe(reports, clock.now())
     return True
 
 
@@ -254,9 +262,9 @@ def _answer(ask: Callable[..., T], *arguments: Any) -> T | None:
         return None
 
 
-def budget_is_spent(platform: Platform, model: str, availability: float) -> bool:
+def budget_is_spent(home: Home, clock: Clock, model: str, availability: float) -> bool:
     """Whether a model has used up its error budget."""
-    month = LevelLedger(platform.home.levels).of(model, platform.clock.now() - WINDOW)
+    month = LevelLedger(home.levels).of(model, clock.now() - WINDOW)
     return is_spent(month, availability)
 
 
@@ -379,10 +387,10 @@ def build_cache(home: str) -> OnlineReads:
     return platform_at(Path(home)).cache_actor_reads()
 
 
-def start_serve(platform: Platform) -> None:
+def start_serve(home: Home, settings: Settings) -> None:
     """Starts Serve with its HAProxy, unless it is running."""
-    http = platform.settings.http
-    publish_saved_state(platform)
+    http = settings.http
+    publish_saved_state(home)
     # Serve replaces an HAProxy that was too slow to start; running an application waits for it.
     with suppress(TimeoutError, RayActorError):
         serve.start(http_options={"host": http.host, "port": http.port})
@@ -390,7 +398,7 @@ def start_serve(platform: Platform) -> None:
 
 def deploy_serving(platform: Platform, cluster: Cluster) -> None:
     """Runs the predictor application behind HAProxy, or updates it."""
-    start_serve(platform)
+    start_serve(platform.home, platform.settings)
     _deploy(platform, cluster.home, platform.settings.serving.places)
 
 
@@ -419,7 +427,7 @@ def _deploy(
             partial(build_replica, home),
             places,
             are_asked=are_asked,
-            replicas=_fewest_replicas(platform),
+            replicas=_fewest_replicas(platform.home, platform.settings),
             max_replicas=settings.most_replicas,
             redundant_replicas=settings.redundant_replicas,
             num_cpus=settings.replica_cpus,
@@ -436,13 +444,13 @@ def _deploy(
         raise Unavailable(what, "Run tondo doctor.") from error
 
 
-def _fewest_replicas(platform: Platform) -> int:
+def _fewest_replicas(home: Home, settings: Settings) -> int:
     """Important models that are already deployed need not wait for the autoscaler."""
     with suppress(DamagedData):  # the replicas report it
-        state = load_state(platform.home.serving_state)
+        state = load_state(home.serving_state)
         if state is not None and state.has_important_model:
-            return platform.settings.serving.redundant_replicas
-    return platform.settings.fewest_replicas
+            return settings.serving.redundant_replicas
+    return settings.fewest_replicas
 
 
 def serving_is_up(places: Iterable[int]) -> bool:

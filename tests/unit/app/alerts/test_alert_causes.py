@@ -370,7 +370,7 @@ def test_a_served_check_that_fails_backs_off_and_is_reported(tondo: Any, applied
     assert [each.why for each in skew_alerts(platform)] == [
         "the daily check keeps ending without a result"
     ]
-    keep_check(platform, "fraud", 0, 0)
+    keep_check(platform.home, platform.clock, "fraud", 0, 0)
     assert list(skew_alerts(platform)) == [Unknown("FeatureService/fraud")]
 
 
@@ -382,7 +382,7 @@ def test_not_checked_is_never_shown_as_all_clear(steady: AlertBench, monkeypatch
             return is_operator
 
         rows = unchecked_rows(steady.platform, may_see)
-        rows += outage_rows(list_alerts(steady.platform), may_see)
+        rows += outage_rows(list_alerts(steady.platform.home, steady.platform.clock), may_see)
         return [f"{row['resource']}: {row['text']}" for row in rows]
 
     assert shown() == ["Platform/cluster: is not running"]

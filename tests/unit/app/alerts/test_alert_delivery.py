@@ -66,7 +66,7 @@ class OnCall:
         self.delivery.wait()
 
     def states(self):
-        return list(delivery_states(self.platform, *self.book.read(self.clock.now())).values())
+        return list(delivery_states(self.platform.home, *self.book.read(self.clock.now())).values())
 
     def heard(self, name):
         """The resource of each message, and whether it says that the alert has ended."""
@@ -180,7 +180,7 @@ def test_a_bad_line_is_reported_and_the_others_still_work(on_call, line, error):
     assert f"line 2 {error}" in state
     assert "secret" not in state.partition("line 2")[2]
     with pytest.raises(SettingsError, match=f"line 2 {error}"):
-        send_test(on_call.platform)
+        send_test(on_call.platform.clock, on_call.platform.settings)
 
 
 def test_an_alert_that_ends_before_it_is_queued_is_opened_first(on_call):
@@ -319,7 +319,7 @@ def test_a_refused_recipient_does_not_keep_the_end_from_the_others(on_call, refu
     with mail_server(mails) as port:
         on_call.list_receivers(f"mail+smtp://127.0.0.1:{port}?{PEOPLE}&to={refused}@example.com")
         with pytest.raises(Unavailable, match=f"refused {refused}@"):
-            send_test(on_call.platform)
+            send_test(on_call.platform.clock, on_call.platform.settings)
         assert ["Ended:" in mail["Subject"] for mail in mails] == [False, True]
         on_call.step(DRIFT)
         for _ in range(8):

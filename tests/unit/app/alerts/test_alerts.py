@@ -85,11 +85,11 @@ def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) 
     webhook.status = 500
     bench.alerting()
     bench.alerting.delivery.wait()
-    (row,) = list_alerts(bench.platform)
+    (row,) = list_alerts(bench.platform.home, bench.platform.clock)
     assert row["delivery"] == "to be repeated: webhook: it answered with status 500"
     silence = Silence(2 * SECOND, "a holiday", "ann")
     AlertBook(bench.platform.home.alerts).silence("Monitor/watch", silence)
-    (row,) = list_alerts(bench.platform)
+    (row,) = list_alerts(bench.platform.home, bench.platform.clock)
     assert row["delivery"] == "silenced by ann until 1970-01-01T00:00:02Z: a holiday"
     webhook.status = 204
     alerting = Alerting(bench.platform, bench.catalog)
@@ -101,7 +101,7 @@ def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) 
     assert first == second
     assert first["text"] == "Monitor/watch: 3 of 8 columns drifted"
     assert webhook.is_signed
-    (row,) = list_alerts(bench.platform)
+    (row,) = list_alerts(bench.platform.home, bench.platform.clock)
     assert (row["delivery"], row["ended"]) == ("delivered", None)
 
 

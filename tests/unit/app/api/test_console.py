@@ -223,7 +223,7 @@ def test_drift_shows_expected_new_values_and_columns_without_psi(
         FeatureDrift("blank", 0.0, math.inf, 1.0, 0.0, 0.1, 500),
     )
     span, report = (0, platform.clock.now()), DriftReport(columns, ())
-    keep_result(platform, DriftResult("watch", "shop.fraud", 1, span, 500, report))
+    keep_result(platform.home, DriftResult("watch", "shop.fraud", 1, span, 500, report))
     sign_in(browser, platform, "operator")
     rows = re.findall("<tr>.*?</tr>", browser.get(f"{HOME}/drift/watch").text, re.DOTALL)
     header, *cells = (re.findall('class="number">(.*?)</t', row) for row in rows)

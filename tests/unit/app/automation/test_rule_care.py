@@ -191,7 +191,9 @@ def test_a_clock_that_was_set_back_changes_little(bench: Ruled) -> None:
     bench.register()
     bench.clock.moment += DAY
     assert bench.look()
-    raised = Counter(row["resource"] for row in list_alerts(bench.platform))
+    raised = Counter(
+        row["resource"] for row in list_alerts(bench.platform.home, bench.platform.clock)
+    )
     assert raised == {"Rule/old": 2, "Rule/times": 1, "Rule/new": 1}
 
 
@@ -241,7 +243,7 @@ def test_a_champion_becomes_so_once(bench: Ruled) -> None:
     bench.gallery.move_alias(FAMILY, "champion", 1, 1)
     bench.gallery.move_alias(FAMILY, "challenger", 1, None)
     bench.look()
-    assert len(list_alerts(bench.platform)) == 1
+    assert len(list_alerts(bench.platform.home, bench.platform.clock)) == 1
 
 
 @pytest.mark.parametrize("action", ["deploy", "promote", "retire"])
@@ -384,7 +386,7 @@ def test_the_cost_does_not_grow_with_what_a_rule_did(
             bench.look()
     bench.look()
     assert reads.count("Rule") == 2
-    assert len(list_alerts(bench.platform)) == 8
+    assert len(list_alerts(bench.platform.home, bench.platform.clock)) == 8
     orders = Counter(e.data["order"] for e in events("Rule", "refused") if e.action == "order")
     assert orders == {"deploy": 12, "failed": 12}
 

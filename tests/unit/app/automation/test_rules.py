@@ -90,7 +90,7 @@ def test_a_rule_serves_no_version_that_was_held(action: str, bench: Ruled) -> No
 
 
 EFFECTS: dict[str, Callable[[Ruled], list[Any]]] = {
-    "alert": lambda bench: list_alerts(bench.platform),
+    "alert": lambda bench: list_alerts(bench.platform.home, bench.platform.clock),
     "deploy": lambda bench: changes_by_rule(bench),
     "promote": lambda bench: [m for m in bench.gallery.history(FAMILY) if m.actor == "Rule/rule"],
     "retire": lambda bench: changes_by_rule(bench),
@@ -192,7 +192,7 @@ def test_a_changed_rule_does_not_look_back(bench: Ruled, is_restarted: bool) -> 
         bench.register()
     bench.rule(given=FAMILY, when="version")
     bench.look()
-    assert len(list_alerts(bench.platform)) == (0 if is_restarted else 1)
+    assert len(list_alerts(bench.platform.home, bench.platform.clock)) == (0 if is_restarted else 1)
     bench.rule(given=FAMILY, when="champion")
     assert not bench.look()
     bench.register()
@@ -210,7 +210,7 @@ def test_what_happens_meanwhile_counts_once(bench: Ruled) -> None:
     bench.look()
     bench.rules.feed.logs = {"version": log}
     bench.look()
-    assert len(list_alerts(bench.platform)) == 2
+    assert len(list_alerts(bench.platform.home, bench.platform.clock)) == 2
 
 
 def test_one_rule_covers_many_models(bench: Ruled) -> None:
@@ -225,7 +225,7 @@ def test_one_rule_covers_many_models(bench: Ruled) -> None:
     bench.register()
     bench.gallery.create(ModelVersion(family="ads.clicks", digest="a" * 64, service="s"))
     assert bench.look()
-    assert {row["resource"] for row in list_alerts(bench.platform)} == {
+    assert {row["resource"] for row in list_alerts(bench.platform.home, bench.platform.clock)} == {
         "Rule/labels",
         "Rule/pattern",
     }
@@ -339,7 +339,11 @@ def test_rules_hear_of_rollouts_and_alerts(bench: Ruled) -> None:
     bench.alerts.note([spent], bench.clock.now(), deliver=False)
     bench.look()
     bench.look()
-    texts = [row["text"] for row in list_alerts(bench.platform) if row["kind"] == "rule"]
+    texts = [
+        row["text"]
+        for row in list_alerts(bench.platform.home, bench.platform.clock)
+        if row["kind"] == "rule"
+    ]
     assert sorted(texts) == [
         f"{FAMILY}:1 became champion",
         f"{FAMILY}:1 is served by Deployment/fraud",

@@ -531,11 +531,11 @@ def test_status_shows_the_cache_actors_that_the_settings_ask_for(
     """Each has a row, and one that does not live is down."""
     actors = {"tondo:cache:0": "ALIVE", "tondo:predictions": "ALIVE"}
     live = Live(actors, {}, {}, {}, ())
-    assert [row.process for row in _actors(platform, Library.from_definitions([]), live)] == [
-        "tondo:predictions"
-    ]
+    assert [
+        row.process for row in _actors(platform.settings, Library.from_definitions([]), live)
+    ] == ["tondo:predictions"]
     monkeypatch.setenv("TONDO_ONLINE_CACHE_ACTORS", "2")
-    rows = _actors(open_platform(), Library.from_definitions([]), live)
+    rows = _actors(open_platform().settings, Library.from_definitions([]), live)
     assert [(row.process, row.running) for row in rows] == [
         ("tondo:cache:0", "up"), ("tondo:cache:1", "down"), ("tondo:predictions", "up"),
     ]  # fmt: skip
@@ -548,7 +548,7 @@ def test_as_many_replicas_as_the_load_needs_are_right(
 
     def told(running: int | None) -> tuple[str, str, str]:
         live = Live({}, {}, {}, {0: ("RUNNING", running)}, ())
-        (row,) = _serving(open_platform(), live)
+        (row,) = _serving(open_platform().settings, live)
         return row.desired, row.running, row.why
 
     monkeypatch.setenv("TONDO_SERVING_REPLICAS", "2")

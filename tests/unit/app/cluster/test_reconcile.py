@@ -157,7 +157,7 @@ def test_a_new_version_waits_for_a_check_of_what_is_served(bench: Bench) -> None
         (None, 0, 0), (0, 0, 0), (100, 3, 0), (100, 0, 2 * hours), (100, 0, 0)
     ]:  # fmt: skip
         if values is not None:
-            keep_check(bench.platform, "s", values, mismatches)
+            keep_check(bench.platform.home, bench.platform.clock, "s", values, mismatches)
         bench.clock.moment += age + 61_000_000
         bench.plane.step()
         reasons.append(bench.message)

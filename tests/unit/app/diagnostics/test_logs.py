@@ -48,11 +48,13 @@ def test_lines_from_before_a_start_are_reported_as_missing() -> None:
     now, ledger = platform.clock.now(), LevelLedger(platform.home.levels)
     first, stopped, second = now - 5 * HOUR, now - 3 * HOUR, now - HOUR
     ledger.observe([door("first", first, stopped)], stopped)
-    assert earlier_run_warnings(platform, first / SECOND, 0) == []
+    assert earlier_run_warnings(platform.home, platform.clock, first / SECOND, 0) == []
     ledger.observe([door("second", second, now)], now)
-    (warning,) = earlier_run_warnings(platform, second / SECOND, first)
+    (warning,) = earlier_run_warnings(platform.home, platform.clock, second / SECOND, first)
     assert "earlier log lines are not included" in warning["message"]
-    assert earlier_run_warnings(platform, second / SECOND, stopped + HOUR) == []
+    assert (
+        earlier_run_warnings(platform.home, platform.clock, second / SECOND, stopped + HOUR) == []
+    )
 
 
 def test_the_predictions_of_a_request_are_known(tmp_path: Path, tondo: Any) -> None:

@@ -55,7 +55,7 @@ def test_served_features_are_checked_every_day(applied: Path) -> None:
     LevelLedger(platform.home.levels).add({"a": {"shop.fraud": (100, 0, 0)}}, clock.now())
     looked(platform, started)
     assert started == ["fraud"]
-    keep_check(platform, "fraud", 1_000, 3)
+    keep_check(platform.home, platform.clock, "fraud", 1_000, 3)
     looked(platform, started)
     assert started == ["fraud"]
     (alert,) = skew_alerts(platform)
@@ -67,5 +67,5 @@ def test_served_features_are_checked_every_day(applied: Path) -> None:
     LevelLedger(platform.home.levels).add({"a": {"shop.fraud": (200, 0, 0)}}, clock.now())
     looked(platform, started)
     assert started == ["fraud"] * 2
-    keep_check(platform, "fraud", 1_000, 0)
+    keep_check(platform.home, platform.clock, "fraud", 1_000, 0)
     assert list(skew_alerts(platform)) == []

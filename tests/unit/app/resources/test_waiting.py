@@ -69,7 +69,7 @@ def test_a_deleted_model_that_answers_is_in_the_status(tondo: Any, applied: Path
 
     def gone() -> list[str]:
         with platform.catalog() as catalog:
-            return [row.process for row in _leaving(platform, catalog.list())]
+            return [row.process for row in _leaving(platform.home, catalog.list())]
 
     assert gone() == ["model old"]
     assert tondo("wait", "Deployment/fraud", "--for", "Deleted", "--timeout", "0").code == 1

@@ -134,7 +134,7 @@ def test_work_without_a_run_counts_too(platform: Platform, work: str) -> None:
     with training_slot(platform, FAMILY, "other"), pytest.raises(Conflict, match="1 of 1"):
         getattr(store, work)(version)
     getattr(store, work)(version)
-    ((family, time),) = unrecorded_usage(platform, 0)
+    ((family, time),) = unrecorded_usage(platform.home, 0)
     assert family == FAMILY
     assert time.cpu > 0
     (used,) = store.resource("Quota", "teams")["status"]["used"]
