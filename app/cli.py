@@ -20,6 +20,7 @@ from tondo.app.api.agents import commands as agents
 from tondo.app.api.console import commands as console
 from tondo.app.api.tracking import commands as tracking
 from tondo.app.audit.commands import audit, watch
+from tondo.app.automation import commands as automation
 from tondo.app.backup import commands as backup
 from tondo.app.capacity.commands import plan as capacity
 from tondo.app.client.session import new_session
@@ -40,6 +41,7 @@ from tondo.app.projects import commands as projects
 from tondo.app.resources import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
+from tondo.app.starter.commands.deploy import deploy
 from tondo.app.streams import commands as streams
 from tondo.app.terminal.output import note
 from tondo.app.terminal.repeated_options import repeated_option_warnings
@@ -81,7 +83,7 @@ def _options(
 
 for command in (
     init.init,
-    init.deploy,
+    deploy,
     demo.demo,
     lifecycle.up,
     lifecycle.restart,
@@ -130,6 +132,7 @@ app.add_typer(_features, name="features")
 app.add_typer(lake.app, name="lake")
 app.add_typer(retrieval.sets, name="sets")
 app.add_typer(models.app, name="models")
+runs.app.command()(automation.backfill)
 app.add_typer(runs.app, name="runs")
 app.add_typer(rollouts.app, name="rollout")
 app.add_typer(monitoring.app, name="monitor")

@@ -6,19 +6,17 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.alerts.results import AlertTestResult, ListedAlert, SilencedResource
-from tondo.app.alerts.service.alerting import list_alerts, silence_alerts
+from tondo.app.alerts.service.alerting import silence_alerts
 from tondo.app.alerts.service.delivery import send_test
-from tondo.app.alerts.service.owners import former_projects
-from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
+from tondo.app.alerts.service.visibility import visible_alerts
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.platform_parts import PARTS
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import of_caller, refuse_without, seen
-from tondo.app.operations.subjects import home_of, homes_in
+from tondo.app.operations.project_lookup import home_of
 from tondo.app.times import read_length
 
 
@@ -42,23 +40,7 @@ def test_alerts(platform: Platform) -> AlertTestResult:
 @operation("GET", "/alerts", Role.VIEWER, Scope.CHOSEN)
 def alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
     """The alerts of the last 30 days, the latest first."""
-    home, recorded = homes_in(platform), list_alerts(platform.home, platform.clock)
-
-    def may_see(address: str) -> bool:
-        return who.may(Role.VIEWER, home(address))
-
-    with platform.catalog() as catalog:
-        former = {row["id"]: former_projects(catalog, row) for row in recorded}
-
-    def projects(row: ListedAlert) -> list[str]:
-        return former.get(row["id"]) or [home(row["resource"])]
-
-    rows = [
-        *unchecked_rows(platform, may_see),
-        *outage_rows(recorded, may_see),
-        *(row for row in recorded if all(who.may(Role.VIEWER, p) for p in projects(row))),
-    ]
-    return [{**row, "hint": hint_for(who, row["hint"], projects(row)[0])} for row in rows]
+    return visible_alerts(platform, who)
 
 
 @operation("POST", "/silences", Role.OWNER, Scope.CHOSEN)

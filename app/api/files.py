@@ -14,7 +14,7 @@ from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import Desk
-from tondo.app.operations import transfer
+from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.results import UploadedFile, UploadedSize, WorkState
 
@@ -83,7 +83,7 @@ async def result(
     """Whether work has ended, and its result or ``progress``. Its error, if any, is the answer."""
     over = monotonic() + wait
     while True:
-        state = await run_in_threadpool(transfer.show_work, platform, who, work)
+        state = await run_in_threadpool(files_and_work.show_work, platform, who, work)
         if state["ended"] or monotonic() >= over:
             return state
         await asyncio.sleep(_POLL_S)

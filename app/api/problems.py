@@ -22,7 +22,7 @@ from tondo.app.errors import AppError, BadInput, NotFound, TondoError, Unavailab
 from tondo.app.installation.audit_log.entries import REFUSED, outcome_of, reason_for
 from tondo.app.installation.audit_log.record import is_recorded
 from tondo.app.operations.permissions import without_names
-from tondo.app.operations.subjects import SUBJECTS
+from tondo.app.operations.project_lookup import SUBJECTS
 from tondo.features.system.boundary import WrappedError
 from tondo.serving.errors import TooLarge, Unauthorized, WrongMethod
 from tondo.serving.refusals import Refusal

@@ -46,7 +46,7 @@ from tondo.app.installation.jobs.submitters import (
 )
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import of_caller, refuse_without
-from tondo.app.operations.subjects import families_in
+from tondo.app.operations.project_lookup import families_in
 from tondo.app.runs.service.sent_code import refuse_code
 from tondo.app.runs.service.training_quota import admitting_job
 

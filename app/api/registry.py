@@ -28,7 +28,7 @@ _MODULES = {
     "discovery.operations": Area("Features", "features"),
     "data.operations": _DATA,
     "streams.operations": _DATA,
-    "operations.transfer": Area("Data", "files"),
+    "operations.files_and_work": Area("Data", "files"),
     "models.operations": _MODELS,
     "diagnostics.operations": _PLATFORM,
     "deployments.operations": _PLATFORM,

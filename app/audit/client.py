@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, since_text
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing
+from tondo.app.client.display import Listing
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:

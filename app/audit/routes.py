@@ -18,7 +18,7 @@ from tondo.app.installation.audit_log.entries import ACCESS, REFUSED
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import visible
-from tondo.app.operations.subjects import homes_in
+from tondo.app.operations.project_lookup import homes_in
 
 routes = Routes("Administration")
 _POLL_S = 0.5

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import as_result
+from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:

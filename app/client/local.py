@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.names import STORED
+from tondo.app.client.display import as_result
 from tondo.app.client.installation import Installation
-from tondo.app.client.results import as_result
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform, open_platform

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from tondo.app.client.results import has_notes
+from tondo.app.client.display import has_notes
 from tondo.app.errors import TondoError
 from tondo.features.frames.files import FILE_NAMES
 from tondo.features.reading.format import DATES, DECIMALS, UNITS

@@ -32,7 +32,7 @@ _current: ContextVar[_Session] = ContextVar("tondo_session")
 @contextmanager
 def new_session(command: str = "this command") -> Iterator[None]:
     """One run of a command, which opens the installation at most once."""
-    from tondo.app.client.results import has_notes
+    from tondo.app.client.display import has_notes
 
     token, noted = _current.set(_Session(command)), has_notes.set(True)
     try:

@@ -1,1 +1,1 @@
-"""The desired state as data, and the pure functions that decide how to reach it."""
+"""The single writer of the catalog and the registry, and the plans that it applies."""

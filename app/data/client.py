@@ -21,7 +21,7 @@ from tondo.app.client.arguments import (
     time_text,
 )
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, as_result, has_notes
+from tondo.app.client.display import Listing, as_result, has_notes
 from tondo.app.data.service.load_remarks import rejection_remarks
 from tondo.app.errors import BadInput
 from tondo.features.system.lazy import lazy_module

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 
 from tondo.app.client.arguments import json_row
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import as_result
+from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:

@@ -33,7 +33,7 @@ from tondo.app.operations.permissions import (
     seen,
     visible_families,
 )
-from tondo.app.operations.subjects import homes_in
+from tondo.app.operations.project_lookup import homes_in
 from tondo.features.system.progress import Advance
 from tondo.serving.results import PredictionResponse
 

@@ -1,1 +1,1 @@
-"""The feature catalog: listing, search and lineage."""
+"""Feature discovery: listing, search and lineage."""

@@ -25,7 +25,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import not_found, of_caller
-from tondo.app.operations.subjects import homes_in
+from tondo.app.operations.project_lookup import homes_in
 
 
 @operation("GET", "/features", Role.VIEWER, Scope.CHOSEN)

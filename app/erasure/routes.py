@@ -9,7 +9,7 @@ from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.erasure.results import ErasureRecord
 from tondo.app.erasure.service.proof import proofs, redacted
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.subjects import homes_in
+from tondo.app.operations.project_lookup import homes_in
 
 routes = Routes("Observations")
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, as_result
+from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import BadInput
 from tondo.features.durations import as_duration, is_duration
 from tondo.features.system.lazy import lazy_module

@@ -1,1 +1,1 @@
-"""Models: training, validation before use, and batch predictions."""
+"""Model versions: promotion, comparison, import, export, pruning and batch predictions."""

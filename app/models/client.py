@@ -17,7 +17,7 @@ from tondo.app.client.arguments import (
     time_text,
 )
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, as_result
+from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import BadInput
 from tondo.app.models.service.given_model import model_file
 from tondo.features.system.lazy import lazy_module

@@ -41,8 +41,8 @@ from tondo.app.models.service.versions import lineage as lineage_of
 from tondo.app.models.service.versions import search as search_versions
 from tondo.app.operations.declaring import NewFile, Page, Scope, operation, sent_file
 from tondo.app.operations.permissions import refuse_without, seen, visible
+from tondo.app.operations.project_lookup import families_in
 from tondo.app.operations.requests import Type, Written
-from tondo.app.operations.subjects import families_in
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.sent_code import project_in, refuse_code

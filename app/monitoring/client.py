@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, Moment, length_text, time_text
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, as_result
+from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:

@@ -17,8 +17,8 @@ from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import seen, visible
+from tondo.app.operations.project_lookup import families_in
 from tondo.app.operations.requests import Until, end_of
-from tondo.app.operations.subjects import families_in
 from tondo.app.times import read_duration, read_moment
 from tondo.features.system.progress import Advance
 

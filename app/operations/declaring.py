@@ -30,9 +30,9 @@ from tondo.app.installation.audit_log.record import on_record, record_failure
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.audit_entries import outcome_in, subject_of, summary_of
 from tondo.app.operations.permissions import forbidden, of_caller, refuse_without, seen
+from tondo.app.operations.project_lookup import SLASH, SUBJECTS, called
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.starting_runs import check_on_record
-from tondo.app.operations.subjects import SLASH, SUBJECTS, called
 from tondo.features.system.progress import Advance
 from tondo.serving.web.problem import status_of
 

@@ -12,8 +12,8 @@ from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.operations.project_lookup import families_in, projects_of, subject_of
 from tondo.app.operations.project_quotas import limited_by_path
-from tondo.app.operations.subjects import families_in, projects_of, subject_of
 from tondo.serving.errors import Forbidden
 
 Row = TypeVar("Row")

@@ -19,7 +19,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.operations.subjects import home_of
+from tondo.app.operations.project_lookup import home_of
 from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 

@@ -8,7 +8,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import requested_family
-from tondo.app.operations.subjects import family_home
+from tondo.app.operations.project_lookup import family_home
 
 _RUN_ID = re.compile(r"\w[\w.-]*")
 

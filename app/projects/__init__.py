@@ -1,1 +1,1 @@
-"""Projects: directories of definitions, models and resources, loaded by path."""
+"""Loads project directories, and plans, applies and undoes their changes."""

@@ -28,9 +28,9 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import refuse_without, visible
+from tondo.app.operations.project_lookup import families_in, home_of
 from tondo.app.operations.project_quotas import limited_projects
 from tondo.app.operations.reach import role_for
-from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.resources.results import DeletedResource, ResourceDetails
 from tondo.app.runs.service.runs import current_state
 from tondo.app.runs.service.training_quota import with_usage

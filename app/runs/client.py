@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.arguments import Length, as_texts, length_text
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, as_result
+from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.current_project import project_here
 from tondo.app.terminal.progress import progress

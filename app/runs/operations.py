@@ -16,7 +16,7 @@ from tondo.app.errors import Conflict, NotFound, TondoError, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation, sent_file
 from tondo.app.operations.permissions import of_caller, refuse_without, seen
-from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.operations.project_lookup import families_in, home_of
 from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.runs.service import runs, training
 from tondo.app.runs.service.model_files import latest_sent, project_of, sent_to

@@ -13,9 +13,9 @@ from tondo.app.catalog.deployment_status import (
     progress_of,
 )
 from tondo.app.catalog.resources import Stored
+from tondo.app.check_failures import Unknown
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.deployments.policy.state_machine import OUTAGES
-from tondo.app.failures import Unknown
 from tondo.features.durations import MINUTE
 
 TO_SERVE = 3 * MINUTE

@@ -10,7 +10,7 @@ from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.served_models import projects_in, served_models
 from tondo.app.catalog.version_facts import AlertKind
-from tondo.app.failures import Unknown
+from tondo.app.check_failures import Unknown
 from tondo.app.row_values import without_row_values
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.features.durations import DAY, MINUTE

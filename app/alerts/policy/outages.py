@@ -16,7 +16,7 @@ from tondo.app.catalog.platform_parts import (
     SERVICES,
 )
 from tondo.app.catalog.resources import Resource
-from tondo.app.failures import Unknown
+from tondo.app.check_failures import Unknown
 
 KINDS = get_args(OutageKind)
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {

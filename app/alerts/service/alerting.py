@@ -27,8 +27,8 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.platform_parts import PARTS
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.store import Catalog
+from tondo.app.check_failures import Unknown, failure_of
 from tondo.app.control.client import control
-from tondo.app.failures import Unknown, failure_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home

@@ -9,7 +9,7 @@ from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding
 from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.run_status import FAILED, SUCCEEDED, UNCHANGED, message_of
 from tondo.app.catalog.store import Catalog
-from tondo.app.failures import Unknown
+from tondo.app.check_failures import Unknown
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.kinds import JOB_KINDS
 from tondo.app.installation.jobs.records import read_records

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from tondo.app.alerts.policy.findings import NOT_YET
-from tondo.app.failures import Unknown, failure_of
+from tondo.app.check_failures import Unknown, failure_of
 from tondo.app.retries import backoff
 from tondo.features.durations import SECOND, duration
 from tondo.features.system.clock import Clock

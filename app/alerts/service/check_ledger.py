@@ -10,7 +10,7 @@ import orjson
 
 from tondo.app.alerts.policy.findings import NOT_YET, Alert
 from tondo.app.catalog.platform_parts import CHECKS
-from tondo.app.failures import Unknown
+from tondo.app.check_failures import Unknown
 from tondo.app.installation.jobs.files import write_whole
 from tondo.features.durations import MINUTE
 

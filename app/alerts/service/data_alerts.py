@@ -8,8 +8,8 @@ from contextlib import suppress
 from tondo.app.alerts.policy.findings import Alert, Finding
 from tondo.app.catalog.served_models import projects_in, served_models, services_of
 from tondo.app.catalog.specs import Slo
+from tondo.app.check_failures import Unknown, failure_of
 from tondo.app.errors import DefinitionError, NotFound
-from tondo.app.failures import Unknown, failure_of
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.freshness import freshness_of
 from tondo.app.monitoring.service.regular_checks import failed_attempts

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tondo.app.alerts.policy.findings import Alert, Finding
-from tondo.app.failures import failure_of
+from tondo.app.check_failures import failure_of
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.expecting import Expect
 from tondo.features.definitions.sources import Source

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import served_models
-from tondo.app.failures import Unknown
+from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
 from tondo.serving.models.fallback_counts import FallbackUse
 

@@ -12,8 +12,8 @@ from tondo.app.alerts.policy.findings import NOT_YET
 from tondo.app.alerts.policy.outages import Stopped, streams_in
 from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.alerts.service.service_health import ServiceCheck
+from tondo.app.check_failures import Unknown
 from tondo.app.data.service.published_tables import PublishedTables
-from tondo.app.failures import Unknown
 from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import LEAST_FREE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from tondo.app.failures import Unknown
+from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.services import Service, running_services, started_services
 from tondo.features.durations import MINUTE

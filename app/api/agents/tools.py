@@ -19,7 +19,7 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from tondo.app.api.registry import all_operations
 from tondo.app.api.results.agents import RunningToolCall, UnconfirmedToolCall
-from tondo.app.operations import transfer
+from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import AnyOperation, checked, is_body, sent_files
 from tondo.app.operations.results import StartedWork, UploadedFile, WorkState
 from tondo.app.projects import operations as project_operations
@@ -90,7 +90,7 @@ class Tool:
         if isinstance(body, dict) and _ROWS in self._files and body.get(_ROWS) is not None:
             file = body[_ROWS]
             if isinstance(file, list):
-                upload: UploadedFile = run(transfer.send_rows, request={_ROWS: file})
+                upload: UploadedFile = run(files_and_work.send_rows, request={_ROWS: file})
                 file = upload["file"]
             is_one = not self.operation.reads_many(_ROWS)
             arguments = {**arguments, "request": {**body, _ROWS: file if is_one else [file]}}
@@ -100,14 +100,14 @@ class Tool:
         started: StartedWork = answer
         state: WorkState
         latest = monotonic() + _PATIENCE_S
-        while not (state := run(transfer.show_work, work=started["work"]))["ended"]:
+        while not (state := run(files_and_work.show_work, work=started["work"]))["ended"]:
             if monotonic() >= latest:
                 return RunningToolCall(
                     work=started["work"], progress=state["progress"], next=_LATER
                 )
             sleep(_POLL_S)
         if "type" in self.operation.fields:
-            rows = run(transfer.read_rows, file=started["work"])
+            rows = run(files_and_work.read_rows, file=started["work"])
             return {**state["result"], "file": started["work"], "first": rows}
         return state["result"]
 

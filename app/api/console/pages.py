@@ -42,7 +42,7 @@ from tondo.app.models.service.versions import on_record
 from tondo.app.monitoring import routes as monitoring_routes
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import seen
-from tondo.app.operations.subjects import families_in, family_home, homes_in
+from tondo.app.operations.project_lookup import families_in, family_home, homes_in
 from tondo.app.resources.operations import own_events
 from tondo.app.runs.operations import list_runs
 from tondo.app.slo.policy.service_levels import RECENT, percent

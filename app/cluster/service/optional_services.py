@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 
 from tondo.app.api.tracking.deployment import deploy_mlflow
+from tondo.app.check_failures import failure_of
 from tondo.app.errors import DamagedData
-from tondo.app.failures import failure_of
 from tondo.app.installation.cluster import Cluster, connected
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.services import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.cluster.service import up as lifecycle
+from tondo.app.cluster.service import up as core_processes
 from tondo.app.cluster.service.optional_services import replace_running_services, resume_services
 from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
 from tondo.app.installation.cluster import Cluster
@@ -11,16 +11,16 @@ from tondo.features.system.progress import Advance
 
 
 def up(platform: Platform, address: str | None, report: Advance) -> str:
-    """Starts what is not running yet; see ``lifecycle.up``."""
+    """Starts what is not running yet; see ``up.py``."""
     with failure_on_record(platform, PLATFORM, "settings", "start"):  # such as a port in use
-        summary = lifecycle.up(platform, address, report, _serve_api)
+        summary = core_processes.up(platform, address, report, _serve_api)
     return _with_services(platform, summary, "tondo up")
 
 
 def restart(platform: Platform, report: Advance) -> str:
-    """Replaces the processes of a running platform; see ``lifecycle.restart``."""
+    """Replaces the processes of a running platform; see ``up.py``."""
     with failure_on_record(platform, PLATFORM, "settings", "restart"):
-        summary = lifecycle.restart(platform, report, serve_all)
+        summary = core_processes.restart(platform, report, serve_all)
     return _with_services(platform, summary, "tondo restart")
 
 
@@ -32,10 +32,10 @@ def serve_all(platform: Platform, cluster: Cluster) -> None:
 
 def _with_services(platform: Platform, summary: str, command: str) -> str:
     """Resumes the optional services, and adds what happened to the summary of a command."""
-    with lifecycle.locked(platform, command):
+    with core_processes.locked(platform, command):
         lines = resume_services(platform)
     if lines:
-        summary = summary.replace(lifecycle.NOTHING_TO_DO, "already up", 1)
+        summary = summary.replace(core_processes.NOTHING_TO_DO, "already up", 1)
     return "\n".join([summary, *lines])
 
 

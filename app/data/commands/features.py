@@ -1,4 +1,4 @@
-"""``tondo features``: ingestion, materialization, online values and the feature catalog."""
+"""``tondo features``: ingestion, materialization and online values."""
 
 from __future__ import annotations
 

@@ -19,8 +19,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import batch_table
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import of_caller
+from tondo.app.operations.project_lookup import SLASH
 from tondo.app.operations.requests import Definitions
-from tondo.app.operations.subjects import SLASH
 from tondo.features.system.progress import Advance
 
 

@@ -15,8 +15,8 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.operations.permissions import of_caller
+from tondo.app.operations.project_lookup import families_in
 from tondo.app.operations.reach import Reach
-from tondo.app.operations.subjects import families_in
 from tondo.features.definitions.sources import DEAD_LETTERS
 from tondo.features.offline.training_set import TrainingSet, training_sets
 from tondo.serving.prediction_logs.buffer import family_table, table_name

@@ -15,7 +15,7 @@ from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, Row
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import open_jobs
-from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.operations.project_lookup import families_in, home_of
 from tondo.app.runs.service.request import job_of
 
 _NOT_RUNNING = (DOWN, "not answering", "-", "0")

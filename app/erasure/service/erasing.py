@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from tondo.app.backup.service.rewriting import erase_in_backups, has_leftovers
-from tondo.app.cluster.service import up as lifecycle
+from tondo.app.cluster.service import up
 from tondo.app.cluster.service.starting import serve_all
 from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service import job
@@ -29,7 +29,7 @@ def erase(
     include: Collection[str] = (),
     exclude: Collection[str] = (),
 ) -> ErasureResult:
-    """Erases an entity; see ``erasure.job.erase``. If the platform runs, predictions continue."""
+    """Erases an entity; see ``job.erase``. If the platform runs, predictions continue."""
     with failures_recorded(platform, subject.entity.name):
         scope = scope_of(platform, library, subject, include, exclude)
         scope.check(across_projects)
@@ -44,12 +44,12 @@ def _erase(scope: Scope, report: Advance) -> ErasureResult:
         proofs.append(job.clean(scope, report, forget))
 
     if platform.cluster() is None:
-        with lifecycle.locked(platform, "tondo features erase"):
+        with up.locked(platform, "tondo features erase"):
             job.begin(scope)
             work()
     else:
         job.begin(scope)  # it needs the control plane, which the restart stops
-        lifecycle.restart(platform, report, serve_all, work)
+        up.restart(platform, report, serve_all, work)
     job.finish(scope, proofs[0])
     backups = erase_in_backups(platform, lambda home: job.clean(scope.at(home), report), report)
     if not backups:

@@ -13,8 +13,8 @@ import orjson
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Condition, Status
 from tondo.app.catalog.specs import MonitorSpec
+from tondo.app.check_failures import failure_of
 from tondo.app.control.client import Control, control
-from tondo.app.failures import failure_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_whole

@@ -16,8 +16,8 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import Settings
 from tondo.app.operations.permissions import refuse_without
+from tondo.app.operations.project_lookup import home_of
 from tondo.app.operations.reach import Reach, role_for
-from tondo.app.operations.subjects import home_of
 from tondo.app.projects.service.applying import PlannedChange
 from tondo.serving.errors import Forbidden
 

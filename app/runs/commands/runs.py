@@ -16,7 +16,6 @@ from tondo.app.terminal.output import (
     as_yaml,
     brief,
     cell,
-    confirm,
     counted,
     say,
     show_list,
@@ -25,7 +24,6 @@ from tondo.app.terminal.output import (
 from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
-    from tondo.app.automation.results import ScheduleBackfillRun
     from tondo.app.runs.results import ListedRun, RunComparison, RunState
 
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
@@ -119,36 +117,6 @@ def cancel(run: Run, output: OutputOption = Output.table) -> None:
     with progress(f"cancel {name}"):
         row = here().cancel_run(name)
     show_one(row, output, lambda: _ended(row))
-
-
-@app.command()
-def backfill(
-    schedule: Annotated[str, typer.Argument(help="A schedule with cron times.")],
-    span: Annotated[
-        str, typer.Argument(metavar="FROM/UNTIL", help="The times to train for, or one UTC day.")
-    ],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    output: OutputOption = Output.table,
-) -> None:
-    """Train for past times of a schedule, one after the other.
-
-    The model's rolling periods end at each of these times. Versions that exist are left out.
-    """
-    planned = here().backfill(schedule, span, dry_run=True)
-    times = planned["times"]
-    if not yes:
-        ends = f"{brief(times[0])} to {brief(times[-1])}"
-        confirm(f"Train {planned['family']} {len(times)} times, for {ends}?")
-    rows = here().backfill(schedule, span)["runs"]
-    columns: Columns[ScheduleBackfillRun] = {
-        "UNTIL": lambda row: brief(row["until"]),
-        "VERSION": lambda row: row["version"],
-        "RUN": lambda row: row["run"],
-        "WHY": lambda row: row["why"],
-    }
-    show_list(rows, columns, output, none="")
-    if any(row["version"] is None for row in rows):
-        raise typer.Exit(1)
 
 
 def _ended(row: RunState) -> str:

@@ -33,7 +33,7 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
 from tondo.app.installation.jobs.submitters import current_job
 from tondo.app.runs.results import TrainingResult
-from tondo.app.runs.service import results, run_folder
+from tondo.app.runs.service import run_folder, run_result
 from tondo.app.runs.service.apart_steps import ApartSteps
 from tondo.app.runs.service.cluster_fit import check_fit, nodes_of
 from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, metered
@@ -207,7 +207,7 @@ class Run:
         model, inputs = self.model, self._inputs(gallery)
         if self.request.is_trial:
             stepper = run_steps(model, inputs, ports, self.request.last or STEPS[-1])
-            return results.unregistered(model, stepper, self.request.sample)
+            return run_result.unregistered(model, stepper, self.request.sample)
         if self.request.search is not None:
             model = searched(
                 self.request.search,
@@ -218,9 +218,9 @@ class Run:
                 ports,
                 self.cluster,
             )
-        digest = results.inputs_digest(model, inputs)
-        if self.request.if_new and (same := results.version_from(self.platform, digest)):
-            return results.nothing_new(model.family, same, self.request.run_id)
+        digest = run_result.inputs_digest(model, inputs)
+        if self.request.if_new and (same := run_result.version_from(self.platform, digest)):
+            return run_result.nothing_new(model.family, same, self.request.run_id)
         data_remarks = self._data_remarks(inputs)
         result = run_model(model, inputs, ports)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
@@ -233,7 +233,7 @@ class Run:
             warning = replacement_warning(result.version, gallery.get(model.family, replaced))
             result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
         offline = not_online(self.platform.online(), inputs.plans[self.model.service])
-        return results.registered(result, self.request.run_id, promoted, offline, digest)
+        return run_result.registered(result, self.request.run_id, promoted, offline, digest)
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:
         """Remarks on the joined features, and on the stored rows behind them."""

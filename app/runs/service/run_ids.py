@@ -5,7 +5,7 @@ from __future__ import annotations
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.operations.project_lookup import families_in, home_of
 
 
 def allocate_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:

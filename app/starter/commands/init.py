@@ -1,4 +1,4 @@
-"""``tondo init`` and ``tondo deploy``: from nothing to a served model."""
+"""``tondo init``: creates a project from a template or from tables."""
 
 from __future__ import annotations
 
@@ -11,9 +11,8 @@ from typing import Annotated, Any
 
 import typer
 
-from tondo.app.client.session import here
 from tondo.app.errors import BadInput, usage
-from tondo.app.terminal.output import Output, OutputOption, note, say, show_one
+from tondo.app.terminal.output import note, say
 from tondo.app.terminal.shared_options import reads_files
 from tondo.app.times import read_duration
 
@@ -138,17 +137,3 @@ def _ask(question: str, answers: Sequence[str]) -> str:
     text = sys.stdin.readline().strip()
     is_number = text.isdecimal() and 0 < int(text) <= len(answers)
     return answers[int(text) - 1] if is_number else text
-
-
-def deploy(
-    project: Annotated[Path, typer.Argument(help="The project directory.")] = Path(),
-    output: OutputOption = Output.table,
-) -> None:
-    """Apply a project, load its data, train and serve its models.
-
-    Prints the command for each step. Skips steps that are done, so it can be run again.
-    """
-    from tondo.app.starter.commands.deploy import deploy as run
-
-    done = run(here(), project, note)
-    show_one(done, output, lambda: "\n".join(each["predict"] for each in done["deployments"]))

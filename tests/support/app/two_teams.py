@@ -21,7 +21,7 @@ from tondo.app.keys import operations as key_operations
 from tondo.app.llm import operations as llm_operations
 from tondo.app.llm.service.assembly import open_prompts
 from tondo.app.operations.declaring import here
-from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.operations.project_lookup import families_in, home_of
 from tondo.app.runs.service.run_folder import at_work, cancelled_by
 from tondo.training.gallery import ModelVersion, to_data
 

@@ -24,9 +24,9 @@ from tondo.app.catalog.deployment_status import Candidate, Verdict
 from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.catalog.resources import Condition, Status, make
 from tondo.app.catalog.run_status import record, run_status
+from tondo.app.check_failures import Unknown
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
-from tondo.app.failures import Unknown
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.monitoring.service import acting

@@ -18,8 +18,8 @@ from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Status, of_definition
+from tondo.app.check_failures import Unknown
 from tondo.app.errors import Unavailable
-from tondo.app.failures import Unknown
 from tondo.features import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock

@@ -24,7 +24,7 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.outages import Outages
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.failures import Unknown
+from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import LEAST_FREE
 from tondo.app.installation.settings import load_settings

@@ -16,8 +16,8 @@ from tondo.app import cli
 from tondo.app.alerts.service.automation_alerts import job_alerts
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.catalog.resources import Status
+from tondo.app.check_failures import failure_of
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.failures import failure_of
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import Outcome

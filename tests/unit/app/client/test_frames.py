@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import tondo
-from tondo.app.client.results import Listing
+from tondo.app.client.display import Listing
 from tondo.features import BadInput
 from tondo.features.frames.frame import read_rows
 from tondo.features.offline.splits import EntitySplit, rows_of

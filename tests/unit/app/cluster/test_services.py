@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from tondo.app.alerts.policy.outages import Stopped, part_findings
 from tondo.app.alerts.service.service_health import ServiceCheck
+from tondo.app.check_failures import Unknown
 from tondo.app.cluster.service.optional_services import _resume, resume_services
-from tondo.app.failures import Unknown
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.services import GATEWAY, MLFLOW, set_started, started_services

@@ -15,9 +15,9 @@ from tests.support.app.erasure_world import KEY, NOON, held
 from tests.support.result_types import mismatches
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.catalog.run_status import FAILED, run_status
+from tondo.app.check_failures import failure_of
 from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service.proof import write_proof
-from tondo.app.failures import failure_of
 from tondo.app.installation.audit_log.record import recorded_changes
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.row_values import without_any_values, without_row_values

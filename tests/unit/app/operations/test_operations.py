@@ -15,7 +15,7 @@ from tondo.app.api.application import build_app
 from tondo.app.client.installation import Installation
 from tondo.app.data.operations import loading as loading_operations
 from tondo.app.installation.compose import open_platform
-from tondo.app.operations import transfer
+from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import Operation, is_body
 from tondo.features.errors import BadInput
 from tondo.serving.errors import Forbidden
@@ -85,7 +85,9 @@ OTHERS = {"await_training", "join", "predict_rows", "start_training", "_why_here
 LOADING = {"GET /definitions"}
 """The methods of these load projects, and know their folders."""
 ANSWERING = {"GET /models/{reference}/report"}
-SENDING = {f"{o.method} {o.path}" for o in vars(transfer).values() if isinstance(o, Operation)}
+SENDING = {
+    f"{o.method} {o.path}" for o in vars(files_and_work).values() if isinstance(o, Operation)
+}
 """What methods that send or receive rows do by themselves."""
 
 

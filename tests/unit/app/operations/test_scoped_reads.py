@@ -34,8 +34,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.operations.declaring import Scope
+from tondo.app.operations.project_lookup import SUBJECTS
 from tondo.app.operations.reach import role_for
-from tondo.app.operations.subjects import SUBJECTS
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound
 from tondo.genai_gateway.records.audit import AuditFile

@@ -1,0 +1,42 @@
+"""``tondo runs backfill``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from tondo.app.client.session import here
+from tondo.app.terminal.output import Columns, Output, OutputOption, brief, confirm, show_list
+
+if TYPE_CHECKING:
+    from tondo.app.automation.results import ScheduleBackfillRun
+
+
+def backfill(
+    schedule: Annotated[str, typer.Argument(help="A schedule with cron times.")],
+    span: Annotated[
+        str, typer.Argument(metavar="FROM/UNTIL", help="The times to train for, or one UTC day.")
+    ],
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    output: OutputOption = Output.table,
+) -> None:
+    """Train for past times of a schedule, one after the other.
+
+    The model's rolling periods end at each of these times. Versions that exist are left out.
+    """
+    planned = here().backfill(schedule, span, dry_run=True)
+    times = planned["times"]
+    if not yes:
+        ends = f"{brief(times[0])} to {brief(times[-1])}"
+        confirm(f"Train {planned['family']} {len(times)} times, for {ends}?")
+    rows = here().backfill(schedule, span)["runs"]
+    columns: Columns[ScheduleBackfillRun] = {
+        "UNTIL": lambda row: brief(row["until"]),
+        "VERSION": lambda row: row["version"],
+        "RUN": lambda row: row["run"],
+        "WHY": lambda row: row["why"],
+    }
+    show_list(rows, columns, output, none="")
+    if any(row["version"] is None for row in rows):
+        raise typer.Exit(1)
