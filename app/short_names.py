@@ -20,8 +20,20 @@ if TYPE_CHECKING:
     from types import CodeType, ModuleType
 
 PACKAGES = frozenset({"actors", "app", "features", "genai_gateway", "serving", "training"})
-_MOVED = {"app.bench": "examples.bench", "app.demo": "examples.demo"}
-"""Packages that a release offered under another name, with or without ``tondo.``."""
+_MOVED = {
+    # Release 0.1 offered these.
+    "app.bench": "examples.bench",
+    "app.demo": "examples.demo",
+    # Ray outlives an upgrade, and uses these names to start proxies, replicas and queued jobs.
+    "app.lifecycle.front_doors": "app.slo.service.front_doors",
+    "app.lifecycle": "app.cluster.service",
+    "app.platform.job_clients": "app.installation.jobs.clients",
+    "app.platform": "app.installation",
+    "app.surface": "app.runs.commands",
+    "features.child_process": "features.system.child_process",
+    "features.ray_internals": "features.system.ray_internals",
+}
+"""Former names of modules, with or without ``tondo.``. The first match counts."""
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 

@@ -22,6 +22,7 @@ from pydantic import BaseModel
 
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.catalog.names import STORED
+from tondo.app.errors import Conflict
 from tondo.app.installation.audit_log.record import current_work
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
@@ -95,6 +96,8 @@ def main(folder: Path) -> int:
 def _answer(
     folder: Path, module: str, operation: str, arguments: dict[str, Any], who: Mapping[str, Any]
 ) -> Any:
+    if not module.startswith("tondo."):  # as the control API of an earlier release names it
+        raise Conflict("the platform still runs an earlier release of Tondo", "Run: tondo restart")
     wanted: AnyOperation = getattr(import_module(module), operation)
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])
