@@ -135,7 +135,7 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     try:
         if run.project is None:
             run = replace(run, project=_project_of(platform, who, run, request.code))
-        run = replace(run, by=who.name)
+        run = replace(run, by=who.name or run.by)
         if request.in_job:
             refuse_over_quota(platform, run.family, run.run_id)
             keep_request(platform.home.training / run.run_id, run)

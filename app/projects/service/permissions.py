@@ -29,16 +29,15 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
     A document cannot set one, since the platform runs the code that it finds there.
     """
     resources = [
-        each if isinstance(each, Resource) else _without_origin(each, number)
+        each if isinstance(each, Resource) else _from_document(each, number)
         for number, each in enumerate(documents)
     ]
     with platform.catalog() as catalog:
         current = _current(catalog)
-    placed = [replace(each, project=home_of(each, {})) for each in resources]
-    for project in {each.project for each in placed}:
+    for project in {each.project for each in resources}:
         refuse_without(who, Role.VIEWER, project)
     former, named = _former(platform, who), []
-    for resource in with_own_names(placed, current.values(), who, former):
+    for resource in with_own_names(resources, current.values(), who, former):
         known = current.get(resource.address)
         named.append(replace(resource, origin=resource.origin or (known.origin if known else "")))
         if known is not None:
@@ -59,8 +58,9 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
     return named
 
 
-def _without_origin(document: Any, number: int) -> Resource:
-    return replace(read_document(document, f"resources[{number}]"), origin="")
+def _from_document(document: Any, number: int) -> Resource:
+    resource = read_document(document, f"resources[{number}]")
+    return replace(resource, project=home_of(resource, {}), origin="")
 
 
 def _former(platform: Platform, who: Identity) -> list[Resource]:
