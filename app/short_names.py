@@ -25,7 +25,6 @@ _MOVED = {
     "app.bench": "examples.bench",
     "app.demo": "examples.demo",
     # Ray outlives an upgrade, and uses these names to start proxies, replicas and queued jobs.
-    "app.lifecycle.front_doors": "app.slo.service.front_doors",
     "app.lifecycle": "app.cluster.service",
     "app.platform.job_clients": "app.installation.jobs.clients",
     "app.platform": "app.installation",

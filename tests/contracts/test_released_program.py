@@ -78,10 +78,10 @@ def test_a_subclass_of_predictor_also_answers_after_a_load() -> None:
 def test_ray_finds_what_it_recorded_before_an_upgrade() -> None:
     """`tondo restart` keeps Serve's controller and the job queue, which hold names of modules."""
     code = """
-from tondo.app.lifecycle.replica import make_replica
+from tondo.app.lifecycle.replica import build_replica
 from tondo.features.child_process import end_with_parent
 from tondo.features.ray_internals import with_rules
-import runpy, tondo.app.lifecycle.front_doors, tondo.app.platform.job_clients
+import runpy, tondo.app.platform.job_clients
 assert "main" in runpy.run_module("tondo.app.surface.training_job")
 """
     subprocess.run([sys.executable, "-c", code], cwd=ROOT, check=True)
