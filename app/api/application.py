@@ -20,7 +20,7 @@ from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import HOME
 from tondo.app.api.console.sessions import Sessions
 from tondo.app.api.entrance import Entrance
-from tondo.app.api.openapi import with_result_schemas
+from tondo.app.api.openapi import declare_problems, with_result_schemas
 from tondo.app.api.problems import PREFIX, refused
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.refusals import Refusals
@@ -102,7 +102,9 @@ class _ControlApi(FastAPI):
             for _, each in all_operations()
             if each.takes_long
         }
-        return with_result_schemas(super().openapi(), responses, work_results)
+        document = with_result_schemas(super().openapi(), responses, work_results)
+        declare_problems(document)
+        return document
 
 
 @asynccontextmanager

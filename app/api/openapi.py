@@ -1,4 +1,4 @@
-"""Adds the schemas of results to the OpenAPI document."""
+"""Adds the schemas of results and errors to the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from copy import deepcopy
 from typing import Any
 
 from pydantic import TypeAdapter
+
+from tondo.serving.openapi import PROBLEM
 
 Route = tuple[str, str]
 """An HTTP method and a full path."""
@@ -35,3 +37,15 @@ def with_result_schemas(
     for (method, path), result in work_results.items():
         paths[path][method.lower()]["x-result"] = schemas[result, "serialization"]
     return document
+
+
+def declare_problems(document: dict[str, Any]) -> None:
+    """Replaces FastAPI's 422 response, which this API never sends, by its problem details."""
+    components = document["components"]["schemas"]
+    del components["HTTPValidationError"], components["ValidationError"]
+    components["Problem"] = PROBLEM
+    content = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
+    for methods in document["paths"].values():
+        for route in methods.values():
+            route["responses"].pop("422", None)
+            route["responses"]["default"] = {"description": "An error.", "content": content}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import jsonschema
 import pytest
 from fastapi.testclient import TestClient
 
@@ -87,3 +88,13 @@ def test_mcp_responses_match_their_schemas(platform: Platform) -> None:
 def test_a_result_that_differs_from_its_type_is_noticed(wrong):
     assert mismatches(list[SilencedResource], [wrong])
     assert not mismatches(list[SilencedResource], [{"resource": "a", "until": "b"}])
+
+
+def test_an_invalid_request_gets_the_declared_error(platform, document):
+    key = platform.keys().create("planner", role="viewer")
+    with TestClient(build_app(platform), headers={"Authorization": f"Bearer {key}"}) as client:
+        response = client.post("/api/v1/plan", json={})
+    declared = document["paths"]["/api/v1/plan"]["post"]["responses"]
+    assert (response.status_code, set(declared)) == (400, {"200", "default"})
+    schema = declared["default"]["content"][response.headers["content-type"]]["schema"]
+    jsonschema.validate(response.json(), {**schema, "components": document["components"]})
