@@ -23,6 +23,33 @@ def start_event_writer(writer: type, home: str, node: str = "") -> Any:
     """
     place = on_node(node, soft=True)
     actor = detached(
-        writer, NAME, max_task_retries=0, max_concurrency=_CALLS, scheduling_strategy=place
+        actor_class(), NAME, max_task_retries=0, max_concurrency=_CALLS, scheduling_strategy=place
     )
-    return actor.remote(home)
+    return actor.remote(writer, home)
+
+
+def actor_class() -> type:
+    """An actor class that forwards to the writer, and refers to no module of Tondo.
+
+    Ray loads an actor's class in every process that looks the actor up. During an upgrade, those
+    include replicas of the previous release, which cannot import the new modules. Ray sends a local
+    class by value instead.
+    """
+
+    class EventWriter:
+        def __init__(self, writer: type, home: str) -> None:
+            self._writer = writer(home)
+
+        def push(self, *arguments: Any) -> Any:
+            return self._writer.push(*arguments)
+
+        def append(self, *arguments: Any) -> Any:
+            return self._writer.append(*arguments)
+
+        def settled(self, source: str) -> Any:
+            return self._writer.settled(source)
+
+        def node(self) -> Any:
+            return self._writer.node()
+
+    return EventWriter
