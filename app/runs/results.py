@@ -85,7 +85,7 @@ class TrainingResult(TrainingDetails):
     family: str
     version: int | None
     why: str
-    toMaterialize: list[str]
+    toMaterialize: NotRequired[list[str]]
     metric: NotRequired[str]
     value: NotRequired[float | None]
     metrics: NotRequired[dict[str, float | None]]
