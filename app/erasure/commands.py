@@ -23,7 +23,7 @@ app = typer.Typer()
 def erase(
     entity: Annotated[str, typer.Argument(help="The entity definition, such as carrier.")],
     key: Annotated[
-        list[str], typer.Option(metavar="K=V", help="A key column; repeat for all of them.")
+        list[str], typer.Option(metavar="K=V", help="A key column and value; repeat per column.")
     ],
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     across_projects: Annotated[
@@ -34,11 +34,11 @@ def erase(
     ] = False,
     include: Annotated[
         list[str] | None,
-        typer.Option(metavar="PLACE", help="An undecided place whose keys are this entity's."),
+        typer.Option(metavar="PLACE", help="Erase from a location listed as undecided."),
     ] = None,
     exclude: Annotated[
         list[str] | None,
-        typer.Option(metavar="PLACE", help="An undecided place whose keys are another entity's."),
+        typer.Option(metavar="PLACE", help="Skip a location listed as undecided."),
     ] = None,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
@@ -46,8 +46,8 @@ def erase(
     """Erase all data about one entity and write a proof.
 
     Covers lake tables, event and prediction logs, the online store, training sets and caches.
-    Other entities with the same key are left alone. If the platform runs, predictions continue,
-    and all other work waits.
+    Other entities with the same key are not affected. On a running platform, predictions continue
+    while all other work is paused.
     """
     from tondo.app.erasure.service.audit import failures_recorded, record_attempt
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
@@ -63,24 +63,24 @@ def erase(
             subject = subject_of(definitions, name, pairs(key, "--key"))
     with failures_recorded(platform(), name), usage():
         scope = scope_of(platform(), definitions, subject, include, exclude)
-        planned = scope.data()
+        plan = scope.data()
     if dry_run:
         record_attempt(platform(), name, DRY_RUN)
-        show_one(planned, output, lambda: _scope_text(planned))
+        show_one(plan, output, lambda: _scope_text(plan))
         return
     options = {"--key": key, "--include": include, "--exclude": exclude}
     options["--project"] = [] if project is None else [str(project)]
-    words = [word for flag, values in options.items() for value in values for word in (flag, value)]
-    command = ["tondo", "features", "erase", entity, *words, "--across-projects", *["--yes"] * yes]
+    args = [word for flag, values in options.items() for value in values for word in (flag, value)]
+    command = ["tondo", "features", "erase", entity, *args, "--across-projects", *["--yes"] * yes]
     scope.check(across_projects, f"Run: {shlex.join(command)}")
     if any(scope.projects):
         note(f"This affects {scope.named()}.")
-    if planned["materializeAgain"]:
-        note(_key_values_text(planned["materializeAgain"]))
+    if plan["materializeAgain"]:
+        note(_key_values_text(plan["materializeAgain"]))
     if not yes:
         confirm(f"Erase {name} {', '.join(key)} permanently?")
     with progress(f"erase {name}") as advance:
-        done = erase_everywhere(
+        result = erase_everywhere(
             platform(),
             definitions,
             subject,
@@ -89,8 +89,8 @@ def erase(
             include=include,
             exclude=exclude,
         )
-    show_one(done, output, lambda: _erase_text(done))
-    if not done["complete"]:
+    show_one(result, output, lambda: _erase_text(result))
+    if not result["complete"]:
         raise typer.Exit(1)
 
 
@@ -119,12 +119,12 @@ def _key_values_text(views: list[str]) -> str:
     )
 
 
-def _erase_text(done: ErasureResult) -> str:
-    proof = f"proof {done['erasure']} (tondo home, erasures/)"
-    if done["nothingToDo"]:
+def _erase_text(result: ErasureResult) -> str:
+    proof = f"proof {result['erasure']} (tondo home, erasures/)"
+    if result["nothingToDo"]:
         return f"nothing to do: no data about this entity was found; {proof}"
-    cells = [[p["kind"], p["name"], str(p["rows"]), p["how"]] for p in done["places"]]
-    searched = done["searched"]
+    cells = [[p["kind"], p["name"], str(p["rows"]), p["how"]] for p in result["places"]]
+    searched = result["searched"]
     search = (
         f"searched {searched['files']:,} files, {searched['bytes']:,} bytes: "
         f"found in {searched['found']}"
@@ -132,18 +132,18 @@ def _erase_text(done: ErasureResult) -> str:
         else f"not searched byte by byte: {searched['why']}"
     )
     lines = aligned([["PLACE", "NAME", "ROWS", "HOW"], *cells])
-    lines += [search, *(f"LEFT: {left}" for left in done["left"])]
-    for row in done.get("backups", ()):
+    lines += [search, *(f"LEFT: {left}" for left in result["left"])]
+    for row in result.get("backups", ()):
         rows = "" if row["rows"] is None else f"{row['rows']:,} rows erased"
         lines.append(f"backup {row['backup']}: {', '.join(filter(None, (rows, row['left'])))}")
     lines += [
-        f"related: entity {name} shares a key column with it; if it is the same, erase it too"
-        for name in done.get("related", ())
+        f"related: entity {name} shares a key column; erase it too if it is the same entity"
+        for name in result.get("related", ())
     ]
     lines += [
         f"other entities lack their online features until you run: tondo features materialize {v}"
-        for v in done.get("materializeAgain", ())
+        for v in result.get("materializeAgain", ())
     ]
-    lines += [f"remains: {remains}" for remains in done.get("remains", ())]
-    lines += [f"outside: {outside}" for outside in done["outside"]]
-    return "\n".join([*lines, f"{done['rows']:,} rows, events and cells erased; {proof}"])
+    lines += [f"remains: {remains}" for remains in result.get("remains", ())]
+    lines += [f"outside: {outside}" for outside in result["outside"]]
+    return "\n".join([*lines, f"{result['rows']:,} rows, events and cells erased; {proof}"])

@@ -9,7 +9,7 @@ from tondo.app.backup.results import ErasedBackup
 
 
 class ErasurePlan(TypedDict):
-    """What an erasure would affect; keys in ``undecided`` tables may be another entity's."""
+    """The data an erasure would affect. ``undecided`` tables may hold another entity's keys."""
 
     entity: str
     projects: list[str]
@@ -34,7 +34,7 @@ class ErasedPlace(TypedDict):
 
 
 class ErasureRecheck(TypedDict):
-    """The second pass over all places, which should find no rows."""
+    """The verification pass over all storage locations, which should find no rows."""
 
     places: int
     rows: int
@@ -50,14 +50,14 @@ class CompletedKeySearch(TypedDict):
 
 
 class SkippedKeySearch(TypedDict):
-    """Why files were not searched for the erased key."""
+    """The reason the search for the erased key was skipped."""
 
     done: Literal[False]
     why: str
 
 
 class ErasureHeader(TypedDict):
-    """Who started an erasure, when, and for which entity."""
+    """An erasure's ID, entity, user and start time."""
 
     erasure: str
     entity: str
@@ -75,7 +75,7 @@ class UnfinishedErasure(ErasureHeader):
 
 
 class ErasureFindings(TypedDict):
-    """What an erasure removed, and what is ``left`` if it is not ``complete``."""
+    """The outcome of an erasure. If it is not ``complete``, ``left`` lists the remaining data."""
 
     state: Literal["incomplete", "done"]
     complete: bool
@@ -93,7 +93,7 @@ class ErasureFindings(TypedDict):
 
 
 class ErasureProof(ErasureHeader, ErasureFindings):
-    """What an erasure removed and what is ``left``; ``key`` is a salted hash."""
+    """The stored record of a finished erasure. ``key`` is a salted hash."""
 
 
 class ErasureResult(ErasureProof):

@@ -16,13 +16,13 @@ routes = Routes("Observations")
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN)
 def erasures(platform: Installed, who: Caller) -> list[ErasureRecord]:
-    """The proofs of all erasures, the latest first."""
-    home = homes_in(platform)
+    """Lists erasure proofs, newest first."""
+    project_of = homes_in(platform)
     may_see = partial(who.may, Role.VIEWER)
     visible_proofs = [
         proof
         for proof in proofs(platform.home.erasures)
-        if any(map(may_see, [home(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
+        if any(map(may_see, [project_of(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
     ]
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}

@@ -23,46 +23,70 @@ class LlmMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for the GenAI Gateway."""
 
     def llm_models(self) -> Listing[LlmModel]:
-        """The gateway's models with their targets and policies."""
+        """Lists the gateway's models with their targets and policies."""
         return Listing(self._do(operations.list_models))
 
     def llm_spend(self, unlimited: bool = False) -> Listing[LlmAccount]:
-        """What each account with a limit has spent, or also ``unlimited`` ones."""
+        """Lists each account's spending and limit.
+
+        Args:
+            unlimited: Also include accounts that have no limit.
+        """
         return Listing(self._do(operations.spend, unlimited=unlimited))
 
     def llm_costs(self, by: str = "project,model", days: int = 30) -> Listing[LlmCost]:
-        """Requests, tokens and cost of the last ``days``, by some of these, separated by commas.
+        """Returns request counts, token counts and costs in USD.
 
-        They are day, project, key, user, model, and served, which is the provider's model.
+        Args:
+            by: Comma-separated dimensions to group by: day, project, key, user, model or
+                served (the provider's model).
+            days: The number of days to cover, including today.
         """
         if is_duration(as_duration(days)):
-            raise BadInput("days= takes a number, not a duration", "Write, for example, days=30.")
+            raise BadInput("days= takes a number, not a duration", "For example, pass days=30.")
         return Listing(self._do(operations.costs, by=by, days=days))
 
     def llm_keys(self) -> Listing[ListedLlmKey]:
-        """The gateway's keys, without their texts."""
+        """Lists the gateway's API keys, without their secrets."""
         return Listing(self._do(operations.list_llm_keys))
 
     def create_llm_key(self, name: str, **limits: Any) -> str:
-        """Makes a key for the gateway, with ``limits`` such as ``usd_per_month=10``."""
+        """Creates a gateway API key and returns its secret, which cannot be retrieved later.
+
+        Args:
+            name: A unique name for the key.
+            **limits: Any of ``project``, ``user``, ``models``, ``scopes``, ``usd_per_month``,
+                ``requests_per_minute``, ``tokens_per_minute`` and ``days`` (until it expires).
+        """
         return self._do(operations.create_llm_key, request={"name": name, **limits})["key"]
 
     def revoke_llm_key(self, name: str) -> None:
-        """Revokes a key of the gateway, which takes effect within a second."""
+        """Revokes a gateway API key. The gateway rejects the key within a second."""
         self._do(operations.revoke_llm_key, key=name)
 
     def prompts(self) -> Listing[ListedPrompt]:
-        """The stored prompts with their newest version and its last score."""
+        """Lists stored prompts with their latest version and its most recent score."""
         return Listing(self._do(operations.list_prompts))
 
     def prompt(self, reference: str) -> PromptVersion:
-        """A version of a prompt, named ``NAME`` or ``NAME@VERSION``."""
+        """Returns a prompt version, given as ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``."""
         return as_result(self._do(operations.show_prompt, prompt=reference))
 
     def promote_prompt(self, reference: str, label: str = "production") -> None:
-        """Gives a label to the version ``NAME@VERSION``; the one in production answers requests."""
+        """Assigns a label to a prompt version.
+
+        Args:
+            reference: The version, as ``NAME@VERSION``.
+            label: The label. Requests that specify no version use ``production``.
+        """
         self._do(operations.promote_prompt, prompt=reference, request={"label": label})
 
     def add_prompt(self, name: str, content: Mapping[str, Any]) -> str:
-        """Stores a prompt as a new version, unless its content is unchanged; returns its name."""
+        """Stores a new prompt version if the content changed, and returns ``NAME@VERSION``.
+
+        Args:
+            name: ``NAME`` or ``PROJECT/NAME``.
+            content: The ``model`` and ``messages``, plus optional ``variables``, ``settings``
+                and ``features``.
+        """
         return self._do(operations.add_prompt, prompt=name, request=content)["stored"]

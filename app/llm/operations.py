@@ -39,7 +39,7 @@ from tondo.genai_gateway.prompts.template import PromptTemplate
 
 
 class NewLlmKey(BaseModel):
-    """A key for the gateway, with its limits; 0 means none."""
+    """A request to create a gateway API key. A limit of 0 means unlimited."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -61,7 +61,7 @@ class Prompt(BaseModel):
 
 
 class Promotion(BaseModel):
-    """What a version becomes."""
+    """The label to assign to a prompt version."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -70,7 +70,7 @@ class Promotion(BaseModel):
 
 @operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
 def list_models(platform: Platform) -> list[LlmModel]:
-    """The gateway's models with their targets and policies."""
+    """Lists the gateway's models with their targets and policies."""
     from tondo.app.llm.service.assembly import describe, load_config
 
     return describe(load_config(LlmHome.of(platform).config))
@@ -78,9 +78,10 @@ def list_models(platform: Platform) -> list[LlmModel]:
 
 @operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN)
 def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[LlmAccount]:
-    """What each account with a limit has spent, or also ``unlimited`` ones, whose limit is null.
+    """Lists each account's spending and limit.
 
-    Members get the accounts of their projects, and of their users and keys.
+    Set ``unlimited`` to include accounts whose limit is null. Members see the accounts of their
+    projects and of those projects' users and keys.
     """
     if who.may(Role.VIEWER, EVERYWHERE):
         return spending.accounts(platform, unlimited)
@@ -94,10 +95,10 @@ def costs(
     by: str = "project,model",
     days: Annotated[int, Field(ge=1)] = 30,
 ) -> list[LlmCost]:
-    """Requests, tokens and cost of the last ``days``, by some of these, separated by commas.
+    """Returns requests, tokens and costs for the caller's projects over the last ``days``.
 
-    They are day, project, key, user, model, and served, which is the provider's model.
-    Only the caller's projects count.
+    ``by`` is a comma-separated list of dimensions to group by: day, project, key, user, model or
+    served (the provider's model).
     """
     projects = None if who.may(Role.VIEWER, EVERYWHERE) else who.roles.keys()
     return spending.spending(platform, [name.strip() for name in by.split(",")], days, projects)
@@ -105,16 +106,16 @@ def costs(
 
 @operation("GET", "/llm/keys", Role.OWNER, Scope.CHOSEN)
 def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
-    """The gateway's keys, without their texts. Owners get those of their projects."""
+    """Lists gateway API keys, without their secrets. Owners see their projects' keys."""
     entries = _keys(platform).entries()
     return [entry for entry in entries if who.may(Role.OWNER, entry.get("project", EVERYWHERE))]
 
 
 @operation("POST", "/llm/keys", Role.OPERATOR, noted="LlmKey")
 def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
-    """Makes a key for the gateway; its text is shown only once."""
+    """Creates a gateway API key. Its secret is returned only once."""
     expires = platform.clock.now() + request.days * DAY if request.days else 0
-    text = _keys(platform).create(
+    secret = _keys(platform).create(
         request.name,
         project=request.project,
         user=request.user,
@@ -125,19 +126,19 @@ def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
         tokens_per_minute=request.tokens_per_minute,
         expires_at=expires,
     )
-    return {"name": request.name, "key": text}
+    return {"name": request.name, "key": secret}
 
 
 @operation("DELETE", "/llm/keys/{key}", Role.OPERATOR, noted="LlmKey")
 def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
-    """Revokes a key of the gateway, which takes effect within a second."""
+    """Revokes a gateway API key. The gateway rejects the key within a second."""
     _keys(platform).revoke(key)
     return {"revoked": key}
 
 
 @operation("GET", "/llm/prompts", Role.VIEWER, Scope.CHOSEN)
 def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
-    """The stored prompts with their newest version and its last score."""
+    """Lists stored prompts with their latest version and its most recent score."""
     from tondo.app.llm.service.assembly import open_prompts, open_runs
 
     store, runs = open_prompts(platform), open_runs(platform)
@@ -162,7 +163,7 @@ def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
 
 @operation("GET", "/llm/prompts/{prompt}", Role.VIEWER, Scope.CHOSEN)
 def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion:
-    """A version of a prompt, named ``NAME`` or ``NAME@VERSION``."""
+    """Returns a prompt version, given as ``NAME`` or ``NAME@VERSION``."""
     template = prompt_in(platform, who, prompt)
     source: Any = template.source  # the author's JSON, which the store has validated
     content: PromptContent = source
@@ -178,7 +179,7 @@ def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion
 def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) -> StoredPrompt:
     """Stores a prompt as a new version, unless its content is unchanged.
 
-    ``PROJECT/NAME`` belongs to a project. Only operators store one for all.
+    ``PROJECT/NAME`` belongs to a project. Only operators can store platform-wide prompts.
     """
     from tondo.app.llm.service.assembly import open_prompts
 
@@ -194,9 +195,9 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
 def promote_prompt(
     platform: Platform, who: Identity, prompt: str, request: Promotion
 ) -> PromotedPrompt:
-    """Gives a label to a version, named ``NAME@VERSION``.
+    """Assigns a label to the prompt version ``NAME@VERSION``.
 
-    Requests that name no version get the one in ``production``.
+    Requests that specify no version use the version labeled ``production``.
     """
     from tondo.app.llm.service.assembly import open_prompts
 
@@ -222,7 +223,7 @@ def prompt_in(platform: Platform, who: Identity, reference: str) -> PromptTempla
 
 @contextmanager
 def _told(kind: type[TondoError]) -> Iterator[None]:
-    """Raises the gateway's errors as the platform's own."""
+    """Re-raises a GatewayError as the given Tondo error type."""
     try:
         yield
     except GatewayError as error:

@@ -38,10 +38,11 @@ class PendingChange:
         return all(change["action"] == "unchanged" for change in self.planned["changes"])
 
     def apply(self, planned_at: int | None = None, reason: str = "") -> ChangeSet:
-        """Applies the plan.
+        """Applies the plan. Raises Conflict if the same resources changed since planning.
 
-        Raises Conflict if others changed the same resources since it was made, or since the earlier
-        plan with the position ``planned_at``.
+        Args:
+            planned_at: The position of an earlier plan, to detect conflicts since that plan.
+            reason: The reason to record with the change.
         """
         position = self.planned["position"]
         return self._apply(position if planned_at is None else min(position, planned_at), reason)
@@ -51,29 +52,34 @@ class ProjectMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for planning and applying projects."""
 
     def plan(self, *paths: str | Path) -> ChangeSet:
-        """What applying project directories or files would change."""
-        wanted, warnings = self._wanted(paths)
-        return as_result(_with_warnings(self._do(operations.plan, wanted=wanted), warnings))
+        """Returns the changes that applying these project directories or files would make."""
+        body, warnings = self._wanted(paths)
+        return as_result(_with_warnings(self._do(operations.plan, wanted=body), warnings))
 
     def diff(self, *paths: str | Path) -> ProjectDiff:
-        """What applying them would change, field by field."""
-        wanted, warnings = self._wanted(paths)
-        return as_result(_with_warnings(self._do(operations.diff, wanted=wanted), warnings))
+        """Compares project directories or files with the applied resources, field by field."""
+        body, warnings = self._wanted(paths)
+        return as_result(_with_warnings(self._do(operations.diff, wanted=body), warnings))
 
     def apply(self, *paths: str | Path, reason: str = "") -> ChangeSet:
-        """Applies definitions and resources from project directories or files."""
+        """Applies definitions and resources, and returns the changes.
+
+        Args:
+            *paths: Project directories, or their Python or YAML files.
+            reason: The reason to record with the change.
+        """
         change = self.change(*paths)
         return as_result(change.planned if change.is_empty else change.apply(reason=reason))
 
     def change(self, *paths: str | Path) -> PendingChange:
-        """Plans to apply project directories or files; the result's ``apply()`` does so."""
+        """Plans changes from project directories or files. Call ``apply()`` on the result."""
         folders = " ".join(path.resolve().name for path in project_paths(paths))
         with self._audit_failure("Platform", "resources", "apply", folders):
-            wanted, warnings = self._wanted(paths)
-            planned = self._do(operations.plan, wanted=wanted)
+            body, warnings = self._wanted(paths)
+            planned = self._do(operations.plan, wanted=body)
 
         def apply(position: int, reason: str) -> ChangeSet:
-            request = {**wanted, "plannedAt": position, "reason": reason}
+            request = {**body, "plannedAt": position, "reason": reason}
             return _with_warnings(self._do(operations.apply, wanted=request), warnings)
 
         return PendingChange(_with_warnings(planned, warnings), apply)
@@ -87,15 +93,20 @@ class ProjectMethods(Calls):
         *,
         dry_run: bool = False,
     ) -> UndoResult:
-        """Brings back the spec of generation ``to``, by default the one before the current.
+        """Restores an earlier spec of a resource as a new generation.
 
-        With ``dry_run``, it only shows what would change.
+        Args:
+            kind: The resource kind, such as ``"Deployment"``.
+            name: The resource name.
+            to: The generation to restore. Defaults to the previous generation.
+            reason: The reason to record with the change.
+            dry_run: Return the changes without applying them.
         """
         request = {"to": to, "reason": reason, "dryRun": dry_run}
         return as_result(self._do(operations.undo, kind=kind, name=name, request=request))
 
     def _wanted(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
-        """The request for the resources at some paths, and warnings that only the files reveal."""
+        """Loads ``paths`` and returns the request body and any warnings about the files."""
         resources, whole, warnings = self._load(paths)
         return {"resources": self._encode(resources), "whole": whole}, warnings
 

@@ -58,7 +58,7 @@ def diff(paths: Paths, output: OutputOption = Output.table) -> None:
 
     Exits with 0 if there is no difference, with 1 if there is one, and with 2 on an error.
     """
-    with usage(TondoError):  # 1 has another meaning here
+    with usage(TondoError):  # exit code 1 is reserved for differences
         changes = here().diff(*paths)
     show_one(changes, output, lambda: diff_text(changes["changes"], changes["warnings"]))
     if changes["changes"]:
@@ -73,8 +73,8 @@ def apply(
         int | None,
         typer.Option(
             metavar="POSITION",
-            help="Refuse if others changed the same resources since the plan or diff with this "
-            "position (see its JSON).",
+            help="Fail if the same resources changed since this position, taken from the JSON "
+            "output of plan or diff.",
         ),
     ] = None,
 ) -> None:
@@ -82,15 +82,15 @@ def apply(
     change = here().change(*paths)
     if change.is_empty:
         lines = [f"! {warning}" for warning in change.planned["warnings"]]
-        why = "there are no changes" if lines else "everything is applied already"
-        show_one(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {why}"]))
+        reason = "there are no changes" if lines else "everything is already applied"
+        show_one(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {reason}"]))
         show_next()
         return
     if not yes:
         (say if output is Output.table else note)(plan_text(change.planned))
         confirm("Apply this?")
-    done = change.apply(planned_at)
-    show_one(done, output, lambda: plan_text(done) if yes else "applied")
+    result = change.apply(planned_at)
+    show_one(result, output, lambda: plan_text(result) if yes else "applied")
     show_next()
 
 
@@ -98,30 +98,30 @@ def undo(
     address: Address,
     to: Annotated[
         int | None,
-        typer.Option(min=1, metavar="GENERATION", help="Default: the one before the current."),
+        typer.Option(min=1, metavar="GENERATION", help="Defaults to the previous generation."),
     ] = None,
-    reason: Annotated[str, typer.Option(help="Why, for the record.")] = "",
+    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
     yes: YesOption = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Bring back the earlier spec of a resource, or a deleted resource.
+    """Restore an earlier spec of a resource, or a deleted resource.
 
     The spec becomes a new generation, after the same checks as with apply.
     """
     kind, name = parse_address(address)
-    planned = here().undo(kind, name, to, dry_run=True)
-    generation = planned["generation"]
-    if not planned["fields"]:
-        same = f"{kind}/{name} is as in generation {generation} already"
-        show_one(planned, output, lambda: same)
+    preview = here().undo(kind, name, to, dry_run=True)
+    generation = preview["generation"]
+    if not preview["fields"]:
+        message = f"{kind}/{name} already matches generation {generation}"
+        show_one(preview, output, lambda: message)
         return
     show = say if output is Output.table else note
-    show(diff_text(planned["fields"], planned["warnings"]))
+    show(diff_text(preview["fields"], preview["warnings"]))
     if not yes:
-        confirm(f"Bring back generation {generation}?")
-    done = here().undo(kind, name, generation, reason)
-    show_one(done, output, lambda: f"{kind}/{name} is as in generation {generation} again")
-    note("Change the project's files too: the next tondo apply brings back what they say.")
+        confirm(f"Restore generation {generation}?")
+    result = here().undo(kind, name, generation, reason)
+    show_one(result, output, lambda: f"{kind}/{name} restored to generation {generation}")
+    note("Update the project's files too, or the next tondo apply will overwrite this change.")
 
 
 def plan_text(planned: ChangeSet) -> str:
@@ -133,13 +133,13 @@ def plan_text(planned: ChangeSet) -> str:
         lines.append(f"{_heading(change)}{_prints(change)}")
         lines += [f"    {consequence}" for consequence in change["consequences"]]
     counts = planned["counts"]
-    shown = [f"{n} {_COUNTED[action]}" for action, n in counts.items() if n]
+    totals = [f"{n} {_COUNTED[action]}" for action, n in counts.items() if n]
     lines += [f"! {warning}" for warning in planned["warnings"]]
-    return "\n".join([*lines, ", ".join(shown) or "nothing to apply"])
+    return "\n".join([*lines, ", ".join(totals) or "nothing to apply"])
 
 
 def diff_text(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
-    """Changes with their fields as text."""
+    """Formats changes field by field, followed by the warnings."""
     from tondo.app.catalog.differences import difference_lines
 
     lines = []
@@ -153,8 +153,8 @@ def diff_text(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
 
 
 def _heading(change: ResourceAction) -> str:
-    mark, means = _MARKS[change["action"]], _MEANS[change["action"]]
-    return f"{mark} {change['kind']}/{change['name']}  {means}"
+    mark, label = _MARKS[change["action"]], _MEANS[change["action"]]
+    return f"{mark} {change['kind']}/{change['name']}  {label}"
 
 
 _COUNTED = {
@@ -175,6 +175,6 @@ def parse_address(parts: Sequence[str]) -> tuple[str, str]:
     text = "/".join(parts)
     kind, slash, name = text.partition("/")
     if not (slash and kind and name) or name.count("/") > 1:
-        raise Usage(f"{text!r} is not KIND/NAME", "Write for example Deployment/arrival_delay.")
+        raise Usage(f"{text!r} is not KIND/NAME", "Use a value such as Deployment/arrival_delay.")
     with usage():
         return kind_of(kind), name

@@ -40,10 +40,11 @@ class Wanted(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     resources: Annotated[
-        list[Any], Field(max_length=20_000, description="In the form in which they are shown.")
+        list[Any],
+        Field(max_length=20_000, description="Documents as printed by tondo get -o json."),
     ]
     whole: Annotated[
-        list[str], Field(description="Projects of which these are all: others are deleted.")
+        list[str], Field(description="Projects sent in full; their unlisted resources are deleted.")
     ] = []
 
     @field_validator("resources", mode="wrap")
@@ -59,13 +60,13 @@ class Application(Wanted):
 
     planned_at: Annotated[
         int | None,
-        Field(alias="plannedAt", description="The position of the plan that was agreed to."),
+        Field(alias="plannedAt", description="The catalog position of the approved plan."),
     ] = None
     reason: str = ""
 
 
 class Undoing(BaseModel):
-    """Which generation to bring back; by default the one before the current."""
+    """A request to restore a generation, by default the previous one."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -76,35 +77,35 @@ class Undoing(BaseModel):
 
 @operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)
 def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> UndoResult:
-    """Brings back the earlier spec of a resource, as a new generation."""
+    """Restores an earlier spec of a resource as a new generation."""
     with undoing(_as_caller(platform, who), kind_of(kind), name, request.to, "tondo undo") as (
         generation,
         change,
     ):
         authorize_change(platform, who, change)
         fields = change.fields()
-        only_shown = request.dry_run or change.is_empty
-        done = change.planned if only_shown else change.apply(reason=request.reason)
-        return {**_for(who, done), "generation": generation, "fields": fields}
+        is_preview = request.dry_run or change.is_empty
+        result = change.planned if is_preview else change.apply(reason=request.reason)
+        return {**_for(who, result), "generation": generation, "fields": fields}
 
 
 @operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False)
 def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
-    """What applying resources would change, and the consequences."""
+    """Returns the changes that applying the resources would make, and their consequences."""
     resources = _read(platform, who, wanted)
     return _for(who, plan_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
 def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
-    """What applying resources would change, field by field."""
+    """Compares the given resources with the applied resources, field by field."""
     resources = _read(platform, who, wanted)
     return _for(who, diff_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
 def apply(platform: Platform, who: Identity, wanted: Application) -> ChangeSet:
-    """Applies resources, all or none."""
+    """Applies resources atomically."""
     resources = _read(platform, who, wanted)
     with changing(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
         authorize_change(platform, who, change)
@@ -115,7 +116,7 @@ def apply(platform: Platform, who: Identity, wanted: Application) -> ChangeSet:
 
 @operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
 def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
-    """Every feature definition that the caller may see, with the replaced versions of views."""
+    """Lists the feature definitions visible to the caller, including replaced view versions."""
     with platform.catalog() as catalog:
         current = [stored.resource for stored in catalog.list(*DEFINITIONS)]
         replaced = catalog.replaced("FeatureView")
@@ -128,7 +129,7 @@ def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
 
 
 def _read(platform: Platform, who: Identity, wanted: Wanted) -> list[Resource]:
-    """The wanted resources, each with the file that it was applied from on this machine, if any.
+    """Parses and validates the requested resources, attaching any known local source paths.
 
     A plan reveals nothing about projects that the caller may not see.
     """
@@ -139,7 +140,7 @@ def _read(platform: Platform, who: Identity, wanted: Wanted) -> list[Resource]:
 
 
 def _as_caller(platform: Platform, who: Identity) -> Platform:
-    """The installation, whose plans then leave out what is hidden from the caller."""
+    """Returns the platform with the caller's identity, so plans omit hidden resources."""
     return replace(platform, identity=who)
 
 
@@ -147,13 +148,13 @@ def _check_whole(whole: Sequence[str], resources: Sequence[Resource]) -> None:
     for project in whole:
         if not any(each.address == f"Project/{project}" for each in resources):
             raise BadInput(
-                f"the resources are all of project {project}, but it is not among them",
-                f"Add Project/{project}, or leave it out of whole.",
+                f"project {project} is listed in whole, but its Project resource is missing",
+                f"Add Project/{project}, or remove the project from the whole field.",
             )
 
 
 def _for(who: Identity, result: Changes) -> Changes:
-    """A plan without the names that its warnings suggest, unless the caller may see all."""
+    """Strips name suggestions from warnings unless the caller can view all projects."""
     if who.may(Role.VIEWER, EVERYWHERE):
         return result
     return {**result, "warnings": [without_names(warning) for warning in result["warnings"]]}

@@ -6,7 +6,7 @@ from tondo.app.catalog.results import ChangeSet, ResourceDiff
 
 
 class ProjectDiff(TypedDict):
-    """What applying would change, field by field, at a ``position`` of the catalog."""
+    """The field-level changes that an apply would make at a catalog ``position``."""
 
     changes: list[ResourceDiff]
     warnings: list[str]

@@ -1,4 +1,4 @@
-"""Tells a key from longer keys that contain it, such as ``customer-77`` from ``customer-770``."""
+"""Distinguishes a key from longer keys that contain it: ``user-77`` from ``user-770``."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from typing import Any
 
 
 class Match(IntEnum):
-    """What some bytes have of a key; the highest result of a file counts."""
+    """The result of searching bytes for a key. A file's result is its highest match."""
 
     NONE = 0
     OTHER = 1
-    """Only other keys that contain it."""
+    """The key occurs only as part of other keys."""
     UNSURE = 2
     KEY = 3
 
 
 class KeyMatcher:
-    """Searches bytes for the ``forms`` of a key; ``longer`` are those of other keys."""
+    """Searches bytes for a key's encodings (``forms``), ignoring ``longer`` keys."""
 
     def __init__(self, forms: Sequence[bytes], longer: Iterable[bytes] = ()) -> None:
         self._longer = set(longer)
@@ -38,23 +38,25 @@ class KeyMatcher:
 
     def _matches(self, data: Any, is_value: bool) -> Iterator[Match]:
         for form, spans in self._spans.items():
-            at = data.find(form, 0)
-            while at >= 0:
-                around = ((at - offset, at - offset + size) for offset, size in spans)
-                others = [(a, b) for a, b in around if a >= 0 and data[a:b] in self._longer]
+            start = data.find(form, 0)
+            while start >= 0:
+                candidates = ((start - offset, start - offset + size) for offset, size in spans)
+                others = [(a, b) for a, b in candidates if a >= 0 and data[a:b] in self._longer]
                 # In a file, the key and the start of the next value can spell a longer key.
                 if any(is_value or _is_delimited(data, *span) for span in others):
                     yield Match.OTHER
                 else:
-                    end = at + len(form)
-                    is_inside = data[max(at - 1, 0) : at].isalnum() or data[end : end + 1].isalnum()
-                    is_unsure = (others or is_inside) and not _is_delimited(data, at, end)
+                    end = start + len(form)
+                    is_inside = (
+                        data[max(start - 1, 0) : start].isalnum() or data[end : end + 1].isalnum()
+                    )
+                    is_unsure = (others or is_inside) and not _is_delimited(data, start, end)
                     yield Match.UNSURE if is_unsure else Match.KEY
-                at = data.find(form, at + 1)
+                start = data.find(form, start + 1)
 
 
 def _is_delimited(data: Any, start: int, end: int) -> bool:
-    """Whether bytes are in quotes, or follow their length as in keys, msgpack, Avro or Parquet."""
+    """Checks whether a span is quoted or length-prefixed, as in msgpack, Avro or Parquet."""
     before, size = data[max(start - 4, 0) : start], end - start
     if before.endswith(b'"') and data[end : end + 2].lstrip(b"\\").startswith(b'"'):
         return True

@@ -1,4 +1,4 @@
-"""Entries of the audit log for erasures that have no proof to refer to. None has the key."""
+"""Audit log entries for erasure attempts without a proof. Entries never contain the key."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.app.installation.compose import Platform
 
 
 def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = "") -> None:
-    """Records how an attempt ended; only warns if that is not possible."""
+    """Writes an attempt's outcome to the audit log, and only warns if the write fails."""
     if platform.home.root.exists():
         with on_record(platform, PLATFORM, "erasure", "erase", entity, required=False) as attempt:
             attempt.outcome, attempt.reason = outcome, reason
@@ -19,7 +19,7 @@ def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = 
 
 @contextmanager
 def failures_recorded(platform: Platform, entity: str = "") -> Iterator[None]:
-    """Records an error of the block once, and only by its type: its text may have the key."""
+    """Audits an error from the block once, by type only: its message may contain the key."""
     try:
         yield
     except (Exception, KeyboardInterrupt) as error:

@@ -28,8 +28,11 @@ _JOINED_LABEL = "label"
 class Copy:
     """The data that a training set or run copied from tables.
 
-    ``origins`` are those of its tables that can have rows of the entity, and ``answers`` say whose
-    keys its copied columns hold. ``families`` learned from it, and ``projects`` made it.
+    Attributes:
+        origins: The source tables that may contain the entity's rows.
+        answers: Whether each copied column holds the entity's keys.
+        families: The model families trained on the data.
+        projects: The projects that created the copy.
     """
 
     origins: tuple[Origin, ...]
@@ -39,7 +42,7 @@ class Copy:
 
 
 class Copies:
-    """The copies in one installation."""
+    """Traces training sets and runs back to the tables they copied from."""
 
     def __init__(self, platform: Platform, lineage: Lineage) -> None:
         self._platform, self._lineage = platform, lineage
@@ -52,9 +55,9 @@ class Copies:
         return self._copy(origins, families, projects_that_made(folder), guessed)
 
     def of_run(self, folder: Path) -> Copy:
-        """The data that a run trained on served features copied from its label table."""
+        """Describes the label data copied by a run that trained on served features."""
         origins, served = origins_in(folder), folder / SERVED
-        if not origins and served.exists():  # an earlier release made it
+        if not origins and served.exists():  # written by an earlier release
             columns = {name: name for name in schema_of(served).names}
             origins = [
                 Origin(table, columns, version.family)
@@ -82,9 +85,10 @@ class Copies:
         )
 
     def _guessed(self, spine: Path) -> Answers:
-        """For a set without a recorded origin: undecided where it may be from the entity's table.
+        """Marks possible key columns as undecided, for a training set with no recorded origin.
 
-        A spine may be from any table that has all its columns, and a label from any with its key.
+        A spine may come from any table that has all its columns, and a label from any table that
+        has its key.
         """
         lineage = self._lineage
         if not spine.exists():
@@ -100,7 +104,7 @@ class Copies:
 
     @cached_property
     def _versions(self) -> dict[str, list[ModelVersion]]:
-        """The model versions by the id of their training set, or else of their run."""
+        """Model versions by training set ID, or by run ID if they have no training set."""
         versions = defaultdict[str, list[ModelVersion]](list)
         with self._platform.gallery() as gallery:
             for version in gallery.list():

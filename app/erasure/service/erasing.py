@@ -29,7 +29,7 @@ def erase(
     include: Collection[str] = (),
     exclude: Collection[str] = (),
 ) -> ErasureResult:
-    """Erases an entity; see ``job.erase``. If the platform runs, predictions continue."""
+    """Erases an entity without interrupting predictions. See ``job.erase`` for details."""
     with failures_recorded(platform, subject.entity.name):
         scope = scope_of(platform, library, subject, include, exclude)
         scope.check(across_projects)
@@ -40,26 +40,28 @@ def _erase(scope: Scope, report: Advance) -> ErasureResult:
     platform = scope.platform
     proofs: list[ErasureResult] = []
 
-    def work(forget: Callable[[], None] | None = None) -> None:
+    def clean(forget: Callable[[], None] | None = None) -> None:
         proofs.append(job.clean(scope, report, forget))
 
     if platform.cluster() is None:
         with up.locked(platform, "tondo features erase"):
             job.begin(scope)
-            work()
+            clean()
     else:
         job.begin(scope)  # it needs the control plane, which the restart stops
-        up.restart(platform, report, serve_all, work)
+        up.restart(platform, report, serve_all, clean)
     job.finish(scope, proofs[0])
     backups = erase_in_backups(platform, lambda home: job.clean(scope.at(home), report), report)
     if not backups:
         return proofs[0]
-    nothing = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
+    nothing_to_do = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
     proof: ErasureResult = {**proofs[0], "backups": backups}
-    if left := [f"backup {row['backup']} is not clean" for row in backups if has_leftovers(row)]:
-        nothing = False
+    if leftovers := [
+        f"backup {row['backup']} is not clean" for row in backups if has_leftovers(row)
+    ]:
+        nothing_to_do = False
         if proof["complete"]:  # otherwise the audit log has this erasure as failed already
             record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
-        proof |= {"state": "incomplete", "complete": False, "left": [*proof["left"], *left]}
+        proof |= {"state": "incomplete", "complete": False, "left": [*proof["left"], *leftovers]}
     write_proof(platform.home.erasures, proof)
-    return {**proof, "nothingToDo": nothing}
+    return {**proof, "nothingToDo": nothing_to_do}

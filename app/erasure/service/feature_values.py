@@ -14,7 +14,7 @@ from tondo.features.language.derivation import read_features
 from tondo.features.language.expressions import Col, Expr
 
 KeyValues = dict[str, bool]
-"""Columns or features that can have the key: True if also as a number, False if only as text.
+"""Columns or features that may contain the key. True: also as a number. False: only as a string.
 
 Other numbers in them, such as the counts of a histogram, equal the key only by chance.
 """
@@ -23,13 +23,13 @@ _STORE_VALUES = (*_RETURN_VALUES, "histogram", "distinct")
 
 
 def in_plan(lineage: Lineage, plan: ServicePlan) -> KeyValues:
-    """The output columns of a plan that can have the key."""
+    """Returns the plan's output columns that may contain the key."""
     roles = ((part.role, part.view) for part in plan.views)
     return _outputs(lineage, roles, [part.view for part in plan.requests])
 
 
 def in_model(lineage: Lineage, family: str) -> KeyValues:
-    """The same for all versions of a model family."""
+    """Returns the features that may contain the key in any version of a model family."""
     inventory = lineage.inventory
     views = [use.view for use in inventory.model_uses(family)]
     members = chain(*(each.item.views for each in chain(*inventory.services.values())))
@@ -39,7 +39,7 @@ def in_model(lineage: Lineage, family: str) -> KeyValues:
 
 
 def in_inputs(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) -> KeyValues:
-    """``in_model``, and the features that pass on a request field among the ``keys``."""
+    """Returns the ``in_model`` features, plus those computed from request fields in ``keys``."""
     fields, values = {columns[0] for columns in keys if len(columns) == 1}, KeyValues()
     for view in (each.item for each in chain(*lineage.inventory.requests.values())):
         for name, expr in view.features.items():
@@ -49,30 +49,40 @@ def in_inputs(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) ->
 
 
 def in_cells(lineage: Lineage, view: FeatureView) -> set[str]:
-    """The source columns from which keys get into the online cells of other entities."""
+    """Returns the source columns that carry the key into other entities' online cells."""
     stored = chain(*(_stored_columns(each) for each in view.aggregations.values()))
     return {*stored}.intersection(_in_source(lineage, view.source)) - {*view.entity.keys}
 
 
 def _stored_columns(aggregation: Aggregation) -> list[str]:
-    of, group = aggregation.of, aggregation.group
-    values = of.names() if of is not None and aggregation.kind in _STORE_VALUES else ()
+    operand, group = aggregation.of, aggregation.group
+    values = operand.names() if operand is not None and aggregation.kind in _STORE_VALUES else ()
     return [*values, *([] if group is None else [group])]
 
 
 def _in_source(lineage: Lineage, source: Source) -> KeyValues:
     # One part of a composite key does not identify the entity.
-    own = {columns[0]: True for columns in lineage.table(source.table).erased if len(columns) == 1}
-    return _outputs(lineage, ((one.role, one.view) for one in source.joined_views), []) | own
+    key_columns = {
+        columns[0]: True for columns in lineage.table(source.table).erased if len(columns) == 1
+    }
+    return (
+        _outputs(lineage, ((join.role, join.view) for join in source.joined_views), [])
+        | key_columns
+    )
 
 
 def _in_view(lineage: Lineage, view: FeatureView) -> KeyValues:
     columns, features = _in_source(lineage, view.source), KeyValues()
-    for name, each in view.aggregations.items():
-        if each.kind in _RETURN_VALUES and isinstance(each.of, Col) and each.of.name in columns:
-            features[name] = columns[each.of.name]
-        elif each.group in columns or (
-            each.kind != "distinct" and not columns.keys().isdisjoint(_stored_columns(each))
+    for name, aggregation in view.aggregations.items():
+        if (
+            aggregation.kind in _RETURN_VALUES
+            and isinstance(aggregation.of, Col)
+            and aggregation.of.name in columns
+        ):
+            features[name] = columns[aggregation.of.name]
+        elif aggregation.group in columns or (
+            aggregation.kind != "distinct"
+            and not columns.keys().isdisjoint(_stored_columns(aggregation))
         ):
             features[name] = False
     return _with_derived(features, view.derived)
@@ -94,7 +104,7 @@ def _outputs(
 
 
 def _with_derived(features: KeyValues, derived: Mapping[str, Expr]) -> KeyValues:
-    """These features, and those that are computed from them."""
+    """Returns ``features`` plus all features derived from them."""
     new = {
         name: False
         for name, expr in derived.items()

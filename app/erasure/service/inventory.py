@@ -54,7 +54,7 @@ class EntityId(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """A project reads a view, and takes the keys of the view's entity from ``columns``."""
+    """A project's use of a view, with the ``columns`` that supply the entity's keys."""
 
     view: FeatureView
     entity: EntityId
@@ -111,7 +111,7 @@ class Inventory:
                 versions.append(Owned(definition, owner, is_current=True))
 
     def present_name(self, project: str) -> str:
-        """The name that a project has now; it may have been renamed."""
+        """Returns a project's current name, following renames."""
         return self._renamed.get(project, project)
 
     def is_deleted(self, entity: EntityId) -> bool:
@@ -120,16 +120,16 @@ class Inventory:
         return not any(each.is_current and each.project == entity.project for each in versions)
 
     def view_use(self, view: Owned[FeatureView]) -> Use:
-        """How a view reads its own source."""
+        """Returns the ``Use`` for a view reading its own source."""
         keys = view.item.entity.keys
         return Use(view.item, self._entity_of(view), keys, view.project, view.is_current)
 
     def join_uses(self, source: Owned[Source]) -> list[Use]:
         """The views that a source is joined with."""
-        return [self._use(one.view, one.key_columns, source) for one in source.item.joined_views]
+        return [self._use(join.view, join.key_columns, source) for join in source.item.joined_views]
 
     def service_uses(self, name: str) -> list[Use]:
-        """The views of every version of a service."""
+        """Returns the views that any version of a service reads."""
         uses: list[Use] = []
         for service in self.services.get(name, ()):
             roles = {each.role for each in service.item.views if isinstance(each, ViewRole)}
@@ -138,7 +138,7 @@ class Inventory:
         return uses
 
     def model_uses(self, name: str) -> list[Use]:
-        """The views behind every version of a model family or chain, as uses of its project."""
+        """Returns the views that any version of a model family or chain reads."""
         return [
             replace(use, project=model.project, is_current=use.is_current and model.is_current)
             for model in self.models.get(name, ())
@@ -147,7 +147,7 @@ class Inventory:
         ]
 
     def plan_uses(self, plan: ServicePlan) -> list[Use]:
-        """The views of a compiled plan; each use is by the project of the view, if it is known."""
+        """Returns the views a compiled plan reads, each attributed to the view's project."""
         return [
             replace(self.view_use(self._owned(part.view)), columns=part.key_columns)
             for part in plan.views
@@ -158,11 +158,11 @@ class Inventory:
         return frozenset(each.project for each in self.models.get(name, ()))
 
     def plan_projects(self, plan: ServicePlan) -> frozenset[str]:
-        """The project of a plan's service, else those of its views; empty if it is not known."""
+        """Returns the project that owns a plan's service or, failing that, its views."""
         if services := self.services.get(plan.name):
             return frozenset({services[-1].project})
-        known = (part.view for part in plan.views if self.views.get(part.view.name))
-        return frozenset(self._owned(view).project for view in known)
+        views = (part.view for part in plan.views if self.views.get(part.view.name))
+        return frozenset(self._owned(view).project for view in views)
 
     def run_of(self, run_id: str) -> tuple[str, frozenset[str]]:
         """The model family of a training run, and its project if that is known."""
@@ -172,7 +172,7 @@ class Inventory:
         return family, frozenset({project}) if project else self.model_projects(family)
 
     def view_versions(self, view_id: str) -> list[Owned[FeatureView]]:
-        """The definitions behind ``name@fingerprint``; all of that name if none matches."""
+        """Returns the versions matching ``name@fingerprint``, or all versions if none match."""
         name, _, fingerprint = view_id.partition("@")
         versions = self.views.get(name, [])
         return [each for each in versions if is_meaning(each.item, fingerprint)] or versions
@@ -213,11 +213,11 @@ class Inventory:
     def _owned(self, view: FeatureView, reader: str | None = None) -> Owned[FeatureView]:
         """A view that a definition or plan contains, with the project that defined it."""
         versions = self.views.get(view.name, [])
-        same = [each for each in versions if each.item == view] or versions
-        if not same:
+        matches = [each for each in versions if each.item == view] or versions
+        if not matches:
             return Owned(view, self.only_project or "", is_current=True)
-        own = [each for each in same if each.project == reader]
-        return replace((own or same)[-1], item=view)
+        reader_versions = [each for each in matches if each.project == reader]
+        return replace((reader_versions or matches)[-1], item=view)
 
     def _use(self, view: FeatureView, columns: Columns, reader: Owned[Any]) -> Use:
         former_reader = None if reader.is_current else reader.project
@@ -280,7 +280,7 @@ def _dtype_of(kind: Any) -> DType:
 
 
 def _renamed_projects(resources: Sequence[tuple[Resource, bool]]) -> dict[str, str]:
-    """The present name of each project that was renamed in its folder, by its former name."""
+    """Maps the former name of each renamed project to its current name."""
     projects = [each for each, _ in resources if each.kind == "Project" and each.origin]
     latest = {project.origin: project.name for project in projects}
     in_use = {

@@ -1,4 +1,4 @@
-"""Erases one entity: cleans every place in its scope twice, then searches files for the key."""
+"""Erases one entity: cleans every location in scope twice, then searches files for the key."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ from tondo.features.system.progress import Advance
 from tondo.features.values.naming import did_you_mean
 
 _OUTSIDE = (
-    "copies elsewhere, such as backups, exports and ingested files: unknown to Tondo",
+    "external copies, such as backups, exports and ingested files: unknown to Tondo",
     "disk blocks of removed files: not overwritten until the file system reuses them",
     "models: their weights still reflect the erased rows; packages and runs hold rows of "
     "features, without keys",
@@ -55,13 +55,13 @@ _OUTSIDE = (
     "materialized again",
 )
 _UPLOAD = (
-    ". The control API received or made this file, perhaps for another project, and removes it "
-    "after a day. Wait for that or remove it, then erase again"
+    ". The control API received or created this file, possibly for another project, and deletes "
+    "it after a day. Wait until then or remove it, then erase again"
 )
 
 
 def subject_of(library: Library, name: str, key: Mapping[str, str]) -> Subject:
-    """An entity and its key, parsed from text.
+    """Parses an entity name and key strings into the subject of an erasure.
 
     Raises NotFound for an unknown entity, BadInput for key columns that are missing, unknown or of
     the wrong type.
@@ -70,10 +70,10 @@ def subject_of(library: Library, name: str, key: Mapping[str, str]) -> Subject:
     for column in key:
         if column not in entity.keys:
             hint = did_you_mean(column, entity.keys, "keys")
-            raise BadInput(f"the entity {name!r} has no key {column!r}", hint)
+            raise BadInput(f"entity {name!r} has no key {column!r}", hint)
     if missing := [column for column in entity.keys if column not in key]:
         hint = f"Add {' '.join(f'--key {column}=…' for column in missing)}."
-        raise BadInput(f"the key of {name!r} lacks {', '.join(missing)}", hint)
+        raise BadInput(f"the key of {name!r} is missing {', '.join(missing)}", hint)
     values = [typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)]
     return Subject.of(entity, values)
 
@@ -105,12 +105,12 @@ def erase(
 def begin(scope: Scope) -> None:
     """Writes an unfinished proof and notifies the projects, unless the key was erased before.
 
-    This comes first, so that they also hear of an erasure that is interrupted.
+    This step runs first so that projects are notified even if the erasure is interrupted.
     """
-    known, begun = _proofs(scope)
-    if known is None or known["state"] != "done":
-        write_proof(scope.platform.home.erasures, begun)
-        notify_projects(scope, begun["erasure"])
+    previous, pending = _proofs(scope)
+    if previous is None or previous["state"] != "done":
+        write_proof(scope.platform.home.erasures, pending)
+        notify_projects(scope, pending["erasure"])
 
 
 def finish(scope: Scope, proof: ErasureResult) -> None:
@@ -122,87 +122,90 @@ def finish(scope: Scope, proof: ErasureResult) -> None:
 def clean(
     scope: Scope, advance: Advance, forget: Callable[[], None] | None = None
 ) -> ErasureResult:
-    """Cleans all places in a scope, writes the proof and returns it.
+    """Cleans every location in a scope, then writes and returns the proof.
 
-    ``complete`` is False in the proof if data remains that could not be cleaned, or that may be
-    another entity's. No other process may write meanwhile. If some still answer requests,
-    ``forget`` replaces them by new ones, whose memory has nothing of the entity. After a failure,
-    call it again to continue.
+    The proof's ``complete`` is False if data could not be cleaned or may belong to another entity.
+    No other process may write during the call. If processes are still serving requests, ``forget``
+    must replace them to clear the entity from memory. After a failure, call this function again to
+    resume.
     """
-    known, begun = _proofs(scope)
-    entry = PLATFORM, begun["erasure"], "erase", scope.subject.entity.name
+    previous, pending = _proofs(scope)
+    entry = PLATFORM, pending["erasure"], "erase", scope.subject.entity.name
     with on_record(scope.platform, *entry, is_sensitive=True) as attempt:
-        header: ErasureHeader = begun
+        header: ErasureHeader = pending
         proof: ErasureProof = {**header, **_erased(scope, advance, forget)}
-        is_nothing = not proof["rows"] and proof["complete"]
-        if known is not None and known["state"] == "done" and is_nothing:
-            return {**known, "nothingToDo": True}
+        nothing_to_do = not proof["rows"] and proof["complete"]
+        if previous is not None and previous["state"] == "done" and nothing_to_do:
+            return {**previous, "nothingToDo": True}
         write_proof(scope.platform.home.erasures, proof)
         if not proof["complete"]:
             attempt.outcome, attempt.reason = FAILED, "data remains; see the proof"
-    return {**proof, "nothingToDo": is_nothing}
+    return {**proof, "nothingToDo": nothing_to_do}
 
 
 def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -> ErasureFindings:
-    """Cleans all places, looks again, and returns the findings for the proof."""
-    first, before = _cleaned(scope, advance)
+    """Cleans every location, verifies the result, and returns the findings for the proof."""
+    first_pass, initial_survey = _cleaned(scope, advance)
     if forget is not None:
         forget()
-        first += [place for place in _cleaned(scope, advance)[0] if place.rows]
-    again, survey = _cleaned(scope, advance)
+        first_pass += [result for result in _cleaned(scope, advance)[0] if result.rows]
+    second_pass, survey = _cleaned(scope, advance)
     undecided = survey.undecided
-    sent = list(sent_files_with_key(scope))
-    searched, left = _searched(scope, advance, sent)
+    uploaded_files = list(sent_files_with_key(scope))
+    searched, leftovers = _searched(scope, advance, uploaded_files)
     copies, erased_copies = former_homes(scope.platform.home, scope.subject)
-    left = [
+    leftovers = [
         *(
-            f"{address} has {rows.num_rows:,} rows of it, which are only read: delete them there, "
-            "then erase again"
+            f"{address} has {rows.num_rows:,} matching rows but is read-only: delete them at the "
+            "source, then erase again"
             for address, rows in rows_outside(scope, undecided)
         ),
-        *(f"{p.kind} {p.name}: still had data after it was cleaned" for p in again if p.rows),
+        *(f"{p.kind} {p.name}: still had data after it was cleaned" for p in second_pass if p.rows),
         *map(_undecided_text, sorted(undecided)),
         *survey.unread,
-        *places.joined_values(before),
+        *places.joined_values(initial_survey),
         *packages_with_key(scope),
         *(
             f"{_masked(path, scope.subject)} was sent with a project for training, and may have "
             "rows of the entity: remove the file or those rows, then erase again"
-            for path in sent
+            for path in uploaded_files
         ),
         *copies,
-        *left,
+        *leftovers,
     ]
     return {
-        "state": "incomplete" if left else "done",
-        "complete": not left,
-        "rows": sum(place.rows for place in first),
-        "places": [_place_data(place) for place in first],
-        "lookedAgain": {"places": len(again), "rows": sum(place.rows for place in again)},
+        "state": "incomplete" if leftovers else "done",
+        "complete": not leftovers,
+        "rows": sum(result.rows for result in first_pass),
+        "places": [_place_data(result) for result in first_pass],
+        "lookedAgain": {
+            "places": len(second_pass),
+            "rows": sum(result.rows for result in second_pass),
+        },
         "searched": searched,
-        "left": left,
+        "left": leftovers,
         "undecided": sorted(undecided),
         "related": scope.related(),
         "outside": list(_OUTSIDE),
         "remains": [*places.remains(scope), *erased_copies],
-        "materializeAgain": places.views_to_materialize(first),
+        "materializeAgain": places.views_to_materialize(first_pass),
     }
 
 
-def _place_data(place: Place) -> ErasedPlace:
+def _place_data(result: Place) -> ErasedPlace:
     return {
-        "kind": place.kind,
-        "name": place.name,
-        "how": place.how,
-        "looked": place.looked,
-        "rows": place.rows,
-        "bytes": place.bytes,
-        "projects": place.projects,
+        "kind": result.kind,
+        "name": result.name,
+        "how": result.how,
+        "looked": result.looked,
+        "rows": result.rows,
+        "bytes": result.bytes,
+        "projects": result.projects,
     }
 
 
 def _cleaned(scope: Scope, advance: Advance) -> tuple[list[Place], Survey]:
-    """Cleans all places; returns the results, and what was found.
+    """Runs one cleaning pass and returns its results and the survey it was based on.
 
     Tables and logs come last, because derived data is found through them. An interrupted run
     therefore leaves everything that the next one needs.
@@ -223,67 +226,72 @@ def _cleaned(scope: Scope, advance: Advance) -> tuple[list[Place], Survey]:
         ("event logs", places.logs),
     ]
     advance("looking", 0, len(steps) + 1)
-    survey, done = surveyed(scope), list[Place]()
+    survey, results = surveyed(scope), list[Place]()
     for number, (title, step) in enumerate(steps, 1):
         advance(title, number, len(steps) + 1)
-        done += step(survey)
-    return done, survey
+        results += step(survey)
+    return results, survey
 
 
 def _masked(path: Path, subject: Subject) -> Path:
-    """A path without the key, which the proof must not hold, in folders such as ``card=c7``."""
+    """Masks the key in path segments such as ``card=c7``, since the proof must not contain it."""
     values = "|".join(re.escape(str(value)) for value in subject.values)
     return Path(*(re.sub(f"(^|=)({values})($|\\.)", r"\1<key>\3", part) for part in path.parts))
 
 
-def _undecided_text(place: str) -> str:
-    name = shlex.quote(place)
+def _undecided_text(location: str) -> str:
+    name = shlex.quote(location)
     return (
-        f"{place} has the key, but its rows may be another entity's: erase again with "
+        f"{location} has the key, but its rows may belong to another entity: erase again with "
         f"--include {name} or --exclude {name}"
     )
 
 
 def _searched(
-    scope: Scope, advance: Advance, named: Collection[Path]
+    scope: Scope, advance: Advance, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
-    """A search of the home for the key, and what remains beside the ``named`` files."""
+    """Searches the home for the key, and returns a summary and any unreported leftovers."""
     needles = Needles.of(scope.subject.values, scope.subject.key)
     if not needles:
-        why = f"the key has no text of {SHORTEST} bytes or more, so matches could be coincidences"
-        return {"done": False, "why": why}, []
-    root, spared = scope.platform.home.root, {*spared_paths(scope), *named}
-    done = search(root, needles, partial(advance, "search"), spared)
-    if (done.found or done.unsure) and (longer := longer_keys(scope)):
-        done = search(root, replace(needles, longer=longer), partial(advance, "search"), spared)
+        reason = f"the key has no string of {SHORTEST} bytes or more, so it could match by chance"
+        return {"done": False, "why": reason}, []
+    root, excluded = scope.platform.home.root, {*spared_paths(scope), *reported_paths}
+    result = search(root, needles, partial(advance, "search"), excluded)
+    if (result.found or result.unsure) and (longer := longer_keys(scope)):
+        result = search(root, replace(needles, longer=longer), partial(advance, "search"), excluded)
     uploads = scope.platform.home.work.relative_to(root)
-    left = [
+    leftovers = [
         f"{name}: still contains the key{_UPLOAD if Path(name).is_relative_to(uploads) else ''}"
-        for name in done.found
+        for name in result.found
     ]
-    left += [
-        f"{name}: has the key inside a longer text, and the search cannot tell whether that is "
-        "another key; check the file, and remove it or the text"
-        for name in done.unsure
+    leftovers += [
+        f"{name}: has the key inside a longer string, and the search cannot tell whether that is "
+        "another key; check the file, then remove the file or the string"
+        for name in result.unsure
     ]
-    left += [f"{name}, so it was not searched" for name in done.unreadable]
-    found = len(done.found) + len(done.unsure)
-    return {"done": True, "files": done.files, "bytes": done.bytes, "found": found}, left
+    leftovers += [f"{name}, so it was not searched" for name in result.unreadable]
+    match_count = len(result.found) + len(result.unsure)
+    return {
+        "done": True,
+        "files": result.files,
+        "bytes": result.bytes,
+        "found": match_count,
+    }, leftovers
 
 
 def _proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
-    """The latest proof about the key, and the one to continue: that one, or a new one."""
+    """Returns the key's latest proof, if any, and the proof to work on (resumed or new)."""
     folder = scope.platform.home.erasures
     hashed = key_hash(folder, scope.subject)
-    known = proof_of(folder, hashed)
-    is_open = known is not None and known["state"] != "done"
-    begun = (
-        known.copy()
-        if known is not None and is_open
+    previous = proof_of(folder, hashed)
+    is_open = previous is not None and previous["state"] != "done"
+    pending = (
+        previous.copy()
+        if previous is not None and is_open
         else _begun(scope.platform.clock, scope.subject, hashed)
     )
-    begun["projects"] = [project for project in scope.projects if project]
-    return known, begun
+    pending["projects"] = [project for project in scope.projects if project]
+    return previous, pending
 
 
 def _begun(clock: Clock, subject: Subject, hashed: str) -> UnfinishedErasure:

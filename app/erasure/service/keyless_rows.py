@@ -1,6 +1,6 @@
 """Recognizes copies of the entity's rows that lack its key, by the values that they do have.
 
-A model of shops may learn from a table of orders. Its training set then has the time, shop and
+A shop model may be trained on an orders table. Its training set then has the time, shop and
 label of a customer's orders, but not the customer.
 """
 
@@ -21,9 +21,9 @@ from tondo.features.offline.training_set import schema_of
 
 
 def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Iterator[pa.Table]:
-    """The entity's rows of each origin, in the columns and types of a Parquet file with copies.
+    """Yields the entity's rows from each origin, cast to the schema of the Parquet file ``copy``.
 
-    A row is left out if another entity has one with the same values: a copy could be of either.
+    Rows identical to another entity's rows are skipped, because a copy could belong to either.
     """
     for origin in (origin for origin in origins if origin.table in survey.changed):
         lake, schema = survey.platform.lake(), schema_of(copy)
@@ -44,14 +44,16 @@ def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Itera
             continue
         for snapshot in fullest(lake.history(origin.table).snapshots):
             rows = lake.scan(origin.table, columns=[*keys.union(names)], snapshot=snapshot)
-            is_own, rows = subject.rows_of(rows), rows.select(names)
-            own, others = rows.filter(is_own), rows.filter(pc.invert(is_own))
-            twins = others.filter(is_among(others, own))
-            yield _cast(own.filter(pc.invert(is_among(own, twins))), pa.schema(fields))
+            mask, rows = subject.rows_of(rows), rows.select(names)
+            entity_rows, others = rows.filter(mask), rows.filter(pc.invert(mask))
+            duplicates = others.filter(is_among(others, entity_rows))
+            yield _cast(
+                entity_rows.filter(pc.invert(is_among(entity_rows, duplicates))), pa.schema(fields)
+            )
 
 
 def _cast(rows: pa.Table, schema: pa.Schema) -> pa.Table:
-    """The rows in other types, without those that do not fit: they cannot have been copied."""
+    """Casts rows to ``schema``. Rows that do not fit are dropped: they cannot have been copied."""
     fitting = [schema.empty_table()]
     for index in range(rows.num_rows):
         with suppress(pa.ArrowInvalid):

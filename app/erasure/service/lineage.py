@@ -26,9 +26,9 @@ Answers = dict[Columns, bool | None]
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """Whose keys the columns of a place hold: the entity's, another entity's, or nobody knows.
+    """Classifies a location's key columns as the entity's, another entity's, or undecided.
 
-    ``projects`` own the place; there are none if its owner is not known.
+    ``projects`` are the location's owners, and empty if the owner is unknown.
     """
 
     projects: frozenset[str] = frozenset()
@@ -38,10 +38,10 @@ class Verdict:
 
 
 class Lineage:
-    """The verdicts for one entity.
+    """Determines which columns hold one entity's keys.
 
-    ``choices`` decide undecided places by name: True if their keys are the entity's. Without
-    ``is_exact_as_float``, a column of floats cannot tell the key from its neighbours.
+    ``choices`` resolves undecided locations by name: True if their keys belong to the entity. If
+    ``is_exact_as_float`` is False, float columns cannot distinguish the key from its neighbors.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Lineage:
         self._follow()
 
     def table(self, name: str) -> Verdict:
-        """The verdict for a table; dead letters share that of their source's table."""
+        """Returns a table's verdict. Dead letters use the verdict of their source table."""
         name = name.removesuffix(DEAD_LETTERS)
         return self._tables.get(name) or self.decide(name, (), frozenset())
 
@@ -98,7 +98,7 @@ class Lineage:
         return bool(table) and self.has_column(table, self.table(table).erased)
 
     def copied(self, origins: Iterable[Origin]) -> Answers:
-        """Whose keys the columns hold that were copied from these tables."""
+        """Returns whether each column copied from ``origins`` holds the entity's keys."""
         answers: Answers = {}
         verdicts = [(origin, self.table(origin.table)) for origin in origins if origin.table]
         # Where origins disagree, the later answer wins.
@@ -112,7 +112,7 @@ class Lineage:
     def reads_entity(self, source: Source) -> bool:
         """Whether a source, or one that it is joined with, can have rows of the entity."""
         return self.has_entity(source.table) or any(
-            self.reads_entity(one.view.source) for one in source.joined_views
+            self.reads_entity(join.view.source) for join in source.joined_views
         )
 
     def keys_in(self, view: FeatureView) -> tuple[Columns, ...]:
@@ -133,23 +133,23 @@ class Lineage:
         types: Mapping[str, DType] | None = None,
         copied: Answers | None = None,
     ) -> Verdict:
-        """The verdict for a place of some projects, in whose columns ``uses`` look up entities.
+        """Returns the verdict for a location owned by ``projects`` and read by ``uses``.
 
-        ``copied`` are the answers for the columns that it has from tables.
+        ``copied`` classifies the columns that the location copied from tables.
         """
         answers = self._answers(uses, projects, types or {}, copied or {})
         return self._verdict(place, projects, answers)
 
     def decide_compiled(
         self,
-        place: str,
+        location: str,
         uses: Sequence[Use],
         projects: frozenset[str],
         copied: Answers | None = None,
     ) -> Verdict:
         """Like ``decide``, for rows produced by one compiled plan of any age."""
         current = [replace(use, is_current=True) for use in uses]
-        return self.decide(place, current, projects, copied=copied)
+        return self.decide(location, current, projects, copied=copied)
 
     def _answers(
         self,
@@ -176,8 +176,8 @@ class Lineage:
         is_only = not projects and self.inventory.only_project is not None
         return frozenset({self.project}) if is_only else projects
 
-    def _verdict(self, place: str, projects: frozenset[str], answers: Answers) -> Verdict:
-        choice = self._choices.get(place)
+    def _verdict(self, location: str, projects: frozenset[str], answers: Answers) -> Verdict:
+        choice = self._choices.get(location)
         answers = {each: choice if answer is None else answer for each, answer in answers.items()}
         return Verdict(
             self._or_only_project(projects),
@@ -187,7 +187,7 @@ class Lineage:
         )
 
     def _may_be_shared(self, dtype: DType) -> bool:
-        """Whether a row with the key in a column of this type may be about others too."""
+        """Checks whether a match in a column of this type may also involve other entities."""
         return "<" in dtype or (dtype == "float" and not self._is_exact_as_float)
 
     def _link(self, readers: Sequence[Sequence[Use]]) -> None:
@@ -200,12 +200,14 @@ class Lineage:
         while count != len(self._same):
             count = len(self._same)
             for uses in readers:
-                ever = {self._declared(use) for use in uses}
-                now = {self._declared(use) for use in uses if use.is_current}
+                all_keys = {self._declared(use) for use in uses}
+                current_keys = {self._declared(use) for use in uses if use.is_current}
                 for use in (use for use in uses if use.entity not in self._same):
                     is_deleted = self.inventory.is_deleted(use.entity)
                     # A view that was once bound to the wrong entity links nothing.
-                    if use.columns not in (ever if is_deleted else now if use.is_current else ()):
+                    if use.columns not in (
+                        all_keys if is_deleted else current_keys if use.is_current else ()
+                    ):
                         continue
                     keys = use.view.entity.keys
                     is_same = is_deleted or set(keys) != set(self._entity.keys)
@@ -224,14 +226,14 @@ class Lineage:
         return parts
 
     def _follow(self) -> None:
-        """Decides all tables; each round follows the entity one view further."""
+        """Classifies all tables, following the entity one view further in each iteration."""
         for _ in range(len(self.tables) + 2):
             names: dict[str, dict[Columns, bool]] = {self.project: {self._entity.keys: True}}
             for use in self._uses:
                 for columns in self._columns_of(use):
-                    known = names.setdefault(use.project, {})
+                    project_keys = names.setdefault(use.project, {})
                     is_certain = use.is_current or use.project == self.project
-                    known[columns] = known.get(columns, False) or is_certain
+                    project_keys[columns] = project_keys.get(columns, False) or is_certain
             before, self._names = (self._names, self._tables), names
             self._tables = {table: self._decide_table(table) for table in self.tables}
             if before == (self._names, self._tables):
@@ -247,12 +249,12 @@ class Lineage:
         answers = self._batch_answers(batch)
         if sources:  # the table may have other rows too
             possible = [each for each, answer in answers.items() if answer is not False]
-            own = self._answers(self._table_uses[table], projects, types, {})
-            answers = own | {each: None for each in possible if not own.get(each)}
+            from_sources = self._answers(self._table_uses[table], projects, types, {})
+            answers = from_sources | {each: None for each in possible if not from_sources.get(each)}
         return self._verdict(table, projects | self._projects_of(batch), answers)
 
     def _batch_answers(self, batch: BatchTable) -> Answers:
-        """The answers that all origins of a table agree on; other columns are undecided."""
+        """Classifies a batch table's columns. They are undecided where its origins disagree."""
         by_origin = []
         for origin in batch.origins:
             uses = self.inventory.model_uses(origin.family)
@@ -260,20 +262,24 @@ class Lineage:
             copied = self.copied([replace(origin, columns={name: name for name in batch.types})])
             by_origin.append(self._answers(uses, projects, batch.types, copied))
         present = (each for each in chain(*by_origin) if batch.types.keys() >= set(each))
-        opinions = {each: {answers.get(each, False) for answers in by_origin} for each in present}
-        return {each: some.pop() if len(some) == 1 else None for each, some in opinions.items()}
+        column_votes = {
+            each: {answers.get(each, False) for answers in by_origin} for each in present
+        }
+        return {
+            each: votes.pop() if len(votes) == 1 else None for each, votes in column_votes.items()
+        }
 
     def _projects_of(self, batch: BatchTable) -> frozenset[str]:
         return frozenset({self.inventory.present_name(batch.project)} - {""})
 
     def _declared(self, use: Use) -> Columns | None:
-        """The columns with the key, if a use is of the entity itself, in any of its versions."""
-        ours, keys = self._same.get(use.entity), use.view.entity.keys
-        if ours is None:
+        """Returns the key columns if ``use`` reads any version of this entity, otherwise None."""
+        entity_keys, keys = self._same.get(use.entity), use.view.entity.keys
+        if entity_keys is None:
             return None
-        if set(ours) <= set(keys):
-            return _renamed(ours, use)
-        return use.columns if len(keys) == len(ours) else None  # its key had another name
+        if set(entity_keys) <= set(keys):
+            return _renamed(entity_keys, use)
+        return use.columns if len(keys) == len(entity_keys) else None  # its key had another name
 
     def _columns_of(self, use: Use) -> list[Columns]:
         """The columns in which a use looks up the entity, alone or as part of a larger key."""
@@ -330,11 +336,11 @@ class Lineage:
 
     def _entities_keyed_by(self, columns: Columns, projects: Collection[str]) -> Iterator[Entity]:
         """The other entities that these projects define or look up with such key columns."""
-        for each in chain(*self.inventory.entities.values()):
-            entity = EntityId(each.item.name, each.project)
-            is_other = each.project in projects and entity not in self._same
-            if is_other and self._competes(entity, each.item.keys, columns):
-                yield each.item
+        for version in chain(*self.inventory.entities.values()):
+            entity = EntityId(version.item.name, version.project)
+            is_other = version.project in projects and entity not in self._same
+            if is_other and self._competes(entity, version.item.keys, columns):
+                yield version.item
         for use in self._uses:
             is_other = use.project in projects and use.entity not in self._same
             if is_other and self._competes(use.entity, use.columns, columns):
@@ -350,13 +356,13 @@ class Lineage:
 
 
 def _renamed(keys: Columns, use: Use) -> Columns:
-    """The columns from which a use takes these keys of its view's entity."""
+    """Maps an entity's key names to the columns that ``use`` reads them from."""
     columns = dict(zip(use.view.entity.keys, use.columns, strict=True))
     return tuple(columns[key] for key in keys)
 
 
 def _copies_of(columns: Columns, origin: Origin) -> Iterator[Columns]:
-    """The columns of a copy that have these columns of its origin."""
+    """Yields the names that an origin's ``columns`` have in the copy."""
     copied = origin.columns.items()
     return product(*([name for name, source in copied if source == each] for each in columns))
 

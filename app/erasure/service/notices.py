@@ -1,4 +1,4 @@
-"""Tells projects of an erasure that crosses them: in their history, and with an alert."""
+"""Notifies projects of a cross-project erasure with a history event and an alert."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ def notify_projects(scope: Scope, erasure: str) -> None:
     if not scope.crosses_projects:
         return
     platform, actor = scope.platform, whoami()
-    what = f"erasure {erasure} of one {scope.subject.entity.name}"
+    description = f"erasure {erasure} of one {scope.subject.entity.name}"
     for project in sorted(scope.inventory.current_projects.intersection(scope.projects)):
         with platform.catalog() as catalog:
             events = catalog.events("Project", project)
-        if all(event.data.get("order") != what for event in events):
-            note = {"kind": "Project", "name": project, "action": "order", "what": what}
+        if all(event.data.get("order") != description for event in events):
+            note = {"kind": "Project", "name": project, "action": "order", "what": description}
             with control(platform, "tondo features erase") as commands:
                 commands.ask("note", {**note, "actor": actor})
         alert = Alert(
             f"Project/{project}",
             "erasure",
-            f"{actor} started {what}, which includes its data in this project",
+            f"{actor} started {description}, which includes its data in this project",
             f"Run: tondo describe Project/{project}",
-            version=zlib.crc32(erasure.encode()),  # the book tells each version once
+            version=zlib.crc32(erasure.encode()),  # alerts are deduplicated by version
         )
         has_receiver = platform.settings.alerts.has_receiver
         AlertBook(platform.home.alerts).tell(alert, platform.clock.now(), deliver=has_receiver)

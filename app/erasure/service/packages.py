@@ -1,4 +1,4 @@
-"""Names the model packages that hold the key. They are immutable, so they cannot be cleaned."""
+"""Reports model packages that contain the key. Packages are immutable and cannot be cleaned."""
 
 from __future__ import annotations
 

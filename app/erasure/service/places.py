@@ -1,6 +1,6 @@
-"""Every place of an installation that stores data by entity key, and how to erase from it.
+"""The erasure steps, one for each kind of storage that holds data by entity key.
 
-Each function cleans one kind of place and is idempotent: a second call removes 0 rows.
+Every step is idempotent: a second call removes 0 rows.
 """
 
 from __future__ import annotations
@@ -57,10 +57,11 @@ _WITH_OTHERS = "cells of others removed, which had the key as a value"
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The result for one place: its kind and name, how it was cleaned, and how much was removed.
+    """The result of cleaning one storage location.
 
-    ``looked`` counts the searched files or similar units, ``rows`` the removed rows, and ``bytes``
-    is the size of the replaced files. ``projects`` own the place; none if it is the platform's.
+    ``looked`` counts the files (or similar units) searched, ``rows`` counts the rows removed, and
+    ``bytes`` is the size of the replaced files. ``projects`` is empty if the platform owns the
+    location.
     """
 
     kind: str
@@ -73,12 +74,12 @@ class Place:
 
 
 def spool(survey: Survey) -> Iterator[Place]:
-    """Prediction records that are not in the lake yet: commits them, to be erased there."""
+    """Commits spooled predictions to the lake, where a later step erases them."""
     folder = survey.platform.home.spool
     if not folder.exists():
         return
     SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
-    # What is left are incomplete files, which no running process will finish.
+    # Any remaining files are incomplete, and no running process will finish them.
     torn = [path for path in folder.glob("*/*") if survey.scope.searches_log(path.parent.name)]
     for path in torn:
         path.unlink()
@@ -86,7 +87,7 @@ def spool(survey: Survey) -> Iterator[Place]:
 
 
 def tables(survey: Survey) -> Iterator[Place]:
-    """Lake tables with the entity's keys, dead letters and prediction logs, in all snapshots."""
+    """Erases the entity from all snapshots of lake tables, dead letters and prediction logs."""
     if not survey.platform.has_lake:
         return
     lake, scope = survey.platform.lake(), survey.scope
@@ -94,13 +95,13 @@ def tables(survey: Survey) -> Iterator[Place]:
         if name.startswith(LOG_PREFIX):
             if scope.searches_log(name):
                 values = scope.subject.within(()).also_in(scope.log_key_values(name))
-                features = [way[0] for way in values.ways(lake.describe(name).schema)]
+                features = [key[0] for key in values.ways(lake.describe(name).schema)]
                 matches = _logged(survey, name, values)
                 yield _table(lake, name, [*_LOGGED, *features], matches, scope.log(name))
             continue
         schema, verdict = lake.describe(name).schema, scope.lineage.table(name)
         subject = scope.subject.within(verdict.erased)
-        columns = list(dict.fromkeys(c for way in subject.ways(schema) for c in way))
+        columns = list(dict.fromkeys(c for key in subject.ways(schema) for c in key))
         events = [each for each in survey.events if name in each.tables and each.rows]
         if subject.columns and VALUE in schema.names:
             columns += RAW
@@ -108,19 +109,19 @@ def tables(survey: Survey) -> Iterator[Place]:
             columns += [PARTITION, OFFSET] if events else []
             erased = _table(lake, name, columns, _stored(subject, events), verdict)
             if erased.rows:  # features that were served before can no longer be computed again
-                marked = {REPLACED: str(survey.platform.clock.now())}
-                lake.append(name, schema.empty_table(), summary=marked)
+                summary = {REPLACED: str(survey.platform.clock.now())}
+                lake.append(name, schema.empty_table(), summary=summary)
             yield erased
 
 
 def online(survey: Survey) -> Iterator[Place]:
-    """All online versions of the views whose keys include the entity's."""
+    """Erases the entity from every version of the online views."""
     if views := online_views(survey.platform):
         yield from _cells(survey, "online", survey.platform.online(), views)
 
 
 def outage(survey: Survey) -> Iterator[Place]:
-    """Feature snapshots for outages; if all of them may be affected, new ones replace them."""
+    """Cleans the outage snapshots, or deletes them if every view may be affected."""
     folder = survey.platform.home.outage
     if not folder.exists():
         return
@@ -135,28 +136,28 @@ def outage(survey: Survey) -> Iterator[Place]:
 
 
 def exchanged(survey: Survey) -> Iterator[Place]:
-    """Files that nodes exchanged through the storage: removes what killed tasks have left."""
+    """Removes exchange files that killed tasks left in shared storage."""
     if survey.platform.settings.storage.url:
         survey.platform.clear_exchange()
         yield Place("exchange", "between nodes", "removed", 1, 0)
 
 
 def standby(survey: Survey) -> Iterator[Place]:
-    """The copy of the home on the storage: replaces what was cleaned in the home."""
+    """Refreshes the standby copy in shared storage from the cleaned home."""
     if is_kept(survey.platform.settings):
         Standby(survey.platform).update()
-        yield Place("copy", "of the home, on the storage", "made again", 1, 0)
+        yield Place("copy", "of the home, on the storage", "recreated", 1, 0)
 
 
 def shared_cache(survey: Survey) -> Iterator[Place]:
-    """The replicas' shared cache: empties it, since its keys do not name the entity."""
+    """Clears the replicas' shared cache, since its keys do not identify the entity."""
     cache = survey.platform.shared_cache()
     if cache is not None:
         yield Place("cache", "shared by replicas", "emptied", cache.clear(), 0)
 
 
 def checkpoints(survey: Survey) -> Iterator[Place]:
-    """Checkpoints of stream partitions and their snapshots, with the ids of the entity's events."""
+    """Removes the entity's state and event IDs from stream checkpoints and snapshots."""
     folder = checkpoint_folder(survey.platform)
     ids = frozenset().union(*(events.ids for events in survey.events))
 
@@ -164,7 +165,7 @@ def checkpoints(survey: Survey) -> Iterator[Place]:
         return survey.keys(space.partition("/")[0])
 
     def joined_ids(space: str) -> frozenset[bytes]:
-        """Events of different streams can have the same id."""
+        """Returns the IDs from this space's streams; IDs are unique only within a stream."""
         views = survey.scope.inventory.view_versions(space.partition("/")[0])
         streams = {view.item.source.stream for view in views}
         events = (each for each in survey.events if not views or each.source.stream in streams)
@@ -186,7 +187,7 @@ def checkpoints(survey: Survey) -> Iterator[Place]:
 
 
 def logs(survey: Survey) -> Iterator[Place]:
-    """Event logs: blanks each event but keeps its offset. They must be cleaned last."""
+    """Blanks the entity's events in the event logs, preserving offsets. Must run last."""
     for events in survey.events:
         stream, partitions = str(events.source.stream), events.source.partitions
         log: Any = survey.platform.event_log(stream, partitions)
@@ -198,31 +199,31 @@ def logs(survey: Survey) -> Iterator[Place]:
 
 
 def remains(scope: Scope) -> list[str]:
-    """Erased data that servers still keep for a while, and until when."""
+    """Describes erased data that servers retain temporarily, and when it expires."""
     platform = scope.platform
-    left = list(platform.online().remains())
+    messages = list(platform.online().remains())
     settings = platform.settings
     if folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
-        fate = "unused, and removed when a worker starts there"
-        left.append(f"checkpoints in {folder} on other nodes: {fate}")
+        status = "unused, and removed when a worker starts there"
+        messages.append(f"checkpoints in {folder} on other nodes: {status}")
     if any(platform.home.work.glob("*/*/*")):
-        left.append(f"uploads and results in {platform.home.work}: removed when a day old")
+        messages.append(f"uploads and results in {platform.home.work}: removed after one day")
     for source, verdict in scope.streams():
         if verdict.erased:
             with suppress(Conflict):  # the survey reports a log that cannot be opened
                 log: Any = platform.event_log(str(source.stream), source.partitions)
                 with closing(log):
-                    left += log.remains()
-    return list(dict.fromkeys(left))
+                    messages += log.remains()
+    return list(dict.fromkeys(messages))
 
 
-def views_to_materialize(done: Sequence[Place]) -> list[str]:
+def views_to_materialize(results: Sequence[Place]) -> list[str]:
     """The views in which other entities have lost their cells."""
-    return sorted({p.name.partition("@")[0] for p in done if p.rows and p.how == _WITH_OTHERS})
+    return sorted({p.name.partition("@")[0] for p in results if p.rows and p.how == _WITH_OTHERS})
 
 
 def joined_values(survey: Survey) -> Iterator[str]:
-    """Messages about online views that got the key through a join, in cells that are not known."""
+    """Yields a message for each online view where a join may have stored the key as a value."""
     scope = survey.scope
     for view_id in online_views(survey.platform):
         for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
@@ -230,12 +231,12 @@ def joined_values(survey: Survey) -> Iterator[str]:
             if joined and _has_changed(view.source, survey):
                 yield (
                     f"online view {view.name} may have the key as a value of {min(joined)}: "
-                    "materialize it twice, which replaces both kept versions, then erase again"
+                    "materialize it twice, which replaces both stored versions, then erase again"
                 )
 
 
 def training_sets(survey: Survey) -> Iterator[Place]:
-    """Training sets: marks those that lost rows, or whose source events were erased, as erased."""
+    """Cleans training sets, and marks those that lost rows or source events as erased."""
     folder = survey.platform.home.training_sets
     for left_over in folder.glob(".making-*"):
         shutil.rmtree(left_over)
@@ -250,15 +251,15 @@ def training_sets(survey: Survey) -> Iterator[Place]:
         subject = scope.subject.within(verdict.erased).also_in(values)
         subject = subject.also_as(keyless_rows(survey, origins, path / SPINE))
         if subject.columns or is_stale:
-            done = erase_from_training_set(path, subject, is_stale)
+            erased = erase_from_training_set(path, subject, is_stale)
             how = "marked as erased" if is_stale else _NOTHING
-            how = "rewritten, marked as erased" if done.files else how
-            yield _place("training set", path.name, how, done, verdict)
+            how = "rewritten, marked as erased" if erased.files else how
+            yield _place("training set", path.name, how, erased, verdict)
 
 
 def runs(survey: Survey) -> Iterator[Place]:
-    """Files of training runs that have the entity's keys; one result for each project."""
-    done = defaultdict[frozenset[str], list[Erased]](list)
+    """Erases the entity from training run files, yielding one result per project."""
+    by_project = defaultdict[frozenset[str], list[Erased]](list)
     for folder, verdict in survey.scope.runs():
         _note_undecided(survey, folder, verdict)
         values = survey.scope.model_key_values(survey.scope.inventory.run_of(folder.name)[0])
@@ -268,25 +269,25 @@ def runs(survey: Survey) -> Iterator[Place]:
             in_file = subject.also_as(
                 keyless_rows(survey, origins, path) if path.name == SERVED else ()
             )
-            done[verdict.projects].append(erase_from_parquet(path, in_file))
-    for projects, files in done.items():
-        total = Erased(*(sum(getattr(one, n) for one in files) for n in Erased.__slots__))
+            by_project[verdict.projects].append(erase_from_parquet(path, in_file))
+    for projects, files in by_project.items():
+        total = Erased(*(sum(getattr(file, n) for file in files) for n in Erased.__slots__))
         how = "rewritten where rows have the key's columns" if total.files else _NOTHING
         yield _place("training runs", "data", how, total, Verdict(projects))
 
 
 def steps(survey: Survey) -> Iterator[Place]:
-    """Cached outputs of training steps: removes all that are not known to be unrelated."""
+    """Removes cached training step outputs unless they are known to be unrelated."""
     folders = [folder for folder, is_unrelated in survey.scope.step_outputs() if not is_unrelated]
     for folder in folders:
         shutil.rmtree(folder)
     if folders:
-        how = "removed; the next run makes them"
+        how = "removed; the next run recreates them"
         yield Place("training steps", "cached outputs", how, len(folders), 0)
 
 
 def statistics(survey: Survey) -> Iterator[Place]:
-    """Statistics over the entity's rows, since extreme and frequent values may be its own."""
+    """Removes statistics whose extreme or frequent values may come from the entity."""
     folder = survey.platform.home.statistics
     files = sorted(path for path in folder.glob("*") if survey.scope.counts_entity(path))
     for path in files:
@@ -311,7 +312,7 @@ def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) 
 
 
 def _has_changed(source: Source, survey: Survey) -> bool:
-    joined = (one.view.source for one in source.joined_views)
+    joined = (join.view.source for join in source.joined_views)
     return source.table in survey.changed or any(_has_changed(each, survey) for each in joined)
 
 
@@ -324,13 +325,17 @@ def _note_undecided(survey: Survey, folder: Path, verdict: Verdict) -> None:
 def _table(
     lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: Verdict
 ) -> Place:
-    done = lake.erase(name, columns, matches)
-    how = "rewritten in every snapshot, old files removed" if done.rows or done.files else _NOTHING
-    return _place("lake table", name, how, done, verdict)
+    erased = lake.erase(name, columns, matches)
+    how = (
+        "rewritten in every snapshot, old files removed"
+        if erased.rows or erased.files
+        else _NOTHING
+    )
+    return _place("lake table", name, how, erased, verdict)
 
 
-def _place(kind: str, name: str, how: str, done: Erased, verdict: Verdict) -> Place:
-    return Place(kind, name, how, done.looked, done.rows, done.bytes, _owners(verdict))
+def _place(kind: str, name: str, how: str, erased: Erased, verdict: Verdict) -> Place:
+    return Place(kind, name, how, erased.looked, erased.rows, erased.bytes, _owners(verdict))
 
 
 def _owners(verdict: Verdict) -> tuple[str, ...]:
@@ -344,11 +349,11 @@ def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
         matching = subject.rows_of(rows)
         if VALUE in rows.column_names:
             matching = pc.or_(matching, in_stored_messages(subject, rows))
-        for one in events:
-            for partition, offsets in one.offsets.items():
-                here = pc.equal(rows.column(PARTITION), partition)
-                among = pc.is_in(rows.column(OFFSET), pa.array(sorted(offsets), pa.int64()))
-                matching = pc.or_(matching, pc.fill_null(pc.and_(here, among), False))
+        for stream in events:
+            for partition, offsets in stream.offsets.items():
+                in_partition = pc.equal(rows.column(PARTITION), partition)
+                at_offset = pc.is_in(rows.column(OFFSET), pa.array(sorted(offsets), pa.int64()))
+                matching = pc.or_(matching, pc.fill_null(pc.and_(in_partition, at_offset), False))
         return matching
 
     return matches
@@ -357,9 +362,9 @@ def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
 def _logged(survey: Survey, table: str, in_features: Subject) -> Matcher:
     """Matches predictions about the entity in any role, and those with its key in a feature."""
     scope = survey.scope
-    hint = orjson.dumps(scope.subject.values[0]).decode().strip('"')
+    needle = orjson.dumps(scope.subject.values[0]).decode().strip('"')
 
-    def is_about(row: Mapping[str, Any]) -> bool:
+    def mentions_subject(row: Mapping[str, Any]) -> bool:
         values = orjson.loads(row["request"] or "{}") | orjson.loads(row["entities"] or "{}")
         verdict = scope.prediction(table, row["family"], row["version"], row["service"])
         if scope.subject.within(verdict.erased).is_in(values):
@@ -369,11 +374,15 @@ def _logged(survey: Survey, table: str, in_features: Subject) -> Matcher:
         return False
 
     def matches(rows: pa.Table) -> Any:
-        texts = [rows.column("entities"), rows.column("request")]
-        near = pc.or_(*(pc.fill_null(pc.match_substring(text, hint), False) for text in texts))
-        answers = map(is_about, rows.filter(near).to_pylist())
-        about = pa.array([is_near and next(answers) for is_near in near.to_pylist()], pa.bool_())
-        return pc.or_(about, in_features.rows_of(rows))
+        columns = [rows.column("entities"), rows.column("request")]
+        candidates = pc.or_(
+            *(pc.fill_null(pc.match_substring(column, needle), False) for column in columns)
+        )
+        results = map(mentions_subject, rows.filter(candidates).to_pylist())
+        mask = pa.array(
+            [is_candidate and next(results) for is_candidate in candidates.to_pylist()], pa.bool_()
+        )
+        return pc.or_(mask, in_features.rows_of(rows))
 
     return matches
 
@@ -389,21 +398,24 @@ def checkpoint_of(
 ) -> tuple[int, int]:
     """Removes the subject from a partition's checkpoint and snapshots; returns both cell counts.
 
-    ``ids`` are those of its events in all streams: some are there because rows are joined.
-    ``joined_ids`` narrows them to those of the stream that a space is about.
+    ``ids`` are the subject's event IDs in all streams, since joins store other streams' IDs too.
+    ``joined_ids`` narrows them to the stream that a key space belongs to.
     """
-    offsets, first = events.offsets.get(partition, frozenset()), events.first.get(partition, 0)
+    offsets, first_offset = (
+        events.offsets.get(partition, frozenset()),
+        events.first.get(partition, 0),
+    )
 
-    def unwanted(space: str, key: bytes, value: bytes) -> bool:
+    def should_erase(space: str, key: bytes, value: bytes) -> bool:
         if space == IDS:
             return key in events.ids and int.from_bytes(value, "big") in offsets
         if space == QUARANTINE:
             # An event that the log no longer has may be the subject's, and is never read again.
             offset = int.from_bytes(key, "big")
-            return offset in offsets or offset < first
+            return offset in offsets or offset < first_offset
         if has_ids(space):
             return key in (ids if joined_ids is None else joined_ids(space))
         return key in keys(space)
 
     traces = [*keys(""), *ids]
-    return erase_cells(path, unwanted, traces), snapshots.erase(unwanted, traces)
+    return erase_cells(path, should_erase, traces), snapshots.erase(should_erase, traces)

@@ -32,7 +32,7 @@ def proofs(folder: Path) -> Iterator[ErasureRecord]:
 
 
 def proof_of(folder: Path, hashed: str) -> ErasureRecord | None:
-    """The newest proof about this key, finished or not."""
+    """Returns the latest proof for a hashed key, finished or not."""
     matching = [proof for proof in proofs(folder) if proof["key"] == hashed]
     return matching[-1] if matching else None
 
@@ -45,12 +45,12 @@ def write_proof(folder: Path, proof: ErasureRecord) -> Path:
 
 
 def redacted(proof: ErasureRecord, may_see: Callable[[str], bool]) -> ErasureRecord:
-    """A proof for somebody who may not see every project: without the names of others' places."""
+    """Returns a copy of a proof without details of projects the caller cannot access."""
     proof = proof.copy()
     proof["projects"] = list(filter(may_see, proof.get("projects", ())))
     if "places" not in proof:
         return proof
-    # Earlier releases did not record whose a place is.
+    # Earlier releases did not record which projects own a location.
     places = [p for p in proof["places"] if "projects" in p and all(map(may_see, p["projects"]))]
     left = [f"{len(proof['left'])} findings; ask an operator for the details"]
     proof.pop("backups", None)

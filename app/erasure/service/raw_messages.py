@@ -1,4 +1,4 @@
-"""Finds an entity in the raw bytes that dead letters keep of Kafka messages."""
+"""Finds an entity in the raw Kafka messages stored with dead letters."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
 
 
 def in_stored_messages(subject: Subject, letters: pa.Table) -> pa.Array:
-    """Which dead letters have a message that mentions the subject."""
+    """Returns a mask of the dead letters whose message mentions the subject."""
     return pa.array([_mentions(subject, row) for row in letters.to_pylist()], pa.bool_())
 
 
@@ -41,7 +41,7 @@ def _mentions(subject: Subject, letter: Mapping[str, Any]) -> bool:
 
 
 def _unescaped(data: bytes) -> Iterator[bytes]:
-    """The bytes, and what each layer of JSON escapes stands for: JSON is often nested in text."""
+    """Yields ``data``, then the result of decoding each nested layer of JSON escapes."""
     yield data
     for _ in range(_MOST_LAYERS):
         data, count = _ESCAPES.subn(lambda m: _utf8(json.loads(b'"%s"' % m[0])), data)

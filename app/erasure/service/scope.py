@@ -1,4 +1,4 @@
-"""What an erasure covers: the affected projects, and a verdict for every place."""
+"""The scope of an erasure: the affected projects and a verdict for each storage location."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _NO_PROJECT = "(no project)"
 
 @dataclass(frozen=True)
 class Scope:
-    """The places of an installation that an erasure of ``subject`` changes, and those it spares."""
+    """The storage locations that erasing ``subject`` changes or skips."""
 
     platform: Platform
     subject: Subject
@@ -50,7 +50,7 @@ class Scope:
         return self.lineage.inventory
 
     def at(self, platform: Platform) -> Scope:
-        """The same scope in another copy of the installation, such as a backup."""
+        """Returns this scope applied to a copy of the installation, such as a backup."""
         return replace(self, platform=platform, _predictions={})
 
     @cached_property
@@ -62,12 +62,12 @@ class Scope:
 
     @cached_property
     def users(self) -> set[str]:
-        """The projects that use the entity. Other affected ones only have copies of its rows."""
+        """The projects that use the entity, excluding those that only hold copies of its rows."""
         return self.lineage.projects()
 
     @cached_property
     def copies(self) -> Copies:
-        """What training sets and runs have copied from tables."""
+        """The tracer for data that training sets and runs copied from tables."""
         return Copies(self.platform, self.lineage)
 
     @cached_property
@@ -79,7 +79,7 @@ class Scope:
 
     @cached_property
     def _copied_by_family(self) -> dict[str, Answers]:
-        """The models that learned from the entity's rows, with the columns that had its keys."""
+        """The key columns of each model family trained on the entity's rows."""
         copied = defaultdict[str, Answers](dict)
         for _, copy, verdict in self._affected_folders:
             erased = [columns for columns in verdict.erased if columns in copy.answers]
@@ -88,7 +88,7 @@ class Scope:
         return dict(copied)
 
     def related(self) -> list[str]:
-        """The other entities that are looked up by a column with this one's keys."""
+        """Returns the other entities that share a key column with this entity."""
         names = {entity.name for entity in self.lineage.linked}
         for family, copied in self._copied_by_family.items():
             uses = (use for use in self.inventory.model_uses(family) if use.columns in copied)
@@ -97,16 +97,16 @@ class Scope:
 
     @property
     def crosses_projects(self) -> bool:
-        """Whether it affects several projects, or another one than the caller works in."""
-        here = {self.platform.project} & self.inventory.current_projects
-        return len({*self.projects, *here}) > 1
+        """Whether the erasure affects several projects, or a project other than the caller's."""
+        caller_projects = {self.platform.project} & self.inventory.current_projects
+        return len({*self.projects, *caller_projects}) > 1
 
     def check(self, across_projects: bool, hint: str = "Pass across_projects=True.") -> None:
-        """Records a refusal and raises Conflict if the erasure crosses projects unasked."""
+        """Audits and raises Conflict for a cross-project erasure without ``across_projects``."""
         if self.crosses_projects and not across_projects:
-            what = f"erasing this {self.subject.entity.name} changes the data of {self.named()}"
-            error = Conflict(f"{what}. Nothing was erased", hint)
-            record_attempt(self.platform, self.subject.entity.name, REFUSED, what)
+            message = f"erasing this {self.subject.entity.name} changes the data of {self.named()}"
+            error = Conflict(f"{message}. Nothing was erased", hint)
+            record_attempt(self.platform, self.subject.entity.name, REFUSED, message)
             mark_recorded(error)
             raise error
 
@@ -116,7 +116,7 @@ class Scope:
         return f"project{'s' * (len(self.projects) > 1)} {names}"
 
     def data(self) -> ErasurePlan:
-        """What the definitions say about the scope, without reading any rows."""
+        """Builds the erasure plan from the definitions, without reading any rows."""
         lineage, sets = self.lineage, self.platform.home.training_sets
         tables = {name: lineage.table(name) for name in lineage.tables}
         return {
@@ -143,16 +143,16 @@ class Scope:
         return {name: is_number for each in columns for name, is_number in each.items()}
 
     def log_key_values(self, table: str) -> KeyValues:
-        """The same for a table of predictions."""
+        """Returns the feature columns of a prediction log that may contain the key."""
         return self.model_key_values(*self._models_of(table))
 
     def is_spared(self, verdict: Verdict) -> bool:
-        """Whether a place is known to be another project's or another entity's."""
-        is_elsewhere = bool(verdict.projects) and verdict.projects.isdisjoint(self.users)
-        return not verdict.erased and (is_elsewhere or bool(verdict.foreign))
+        """Checks whether a location is known to belong to another project or entity."""
+        in_other_project = bool(verdict.projects) and verdict.projects.isdisjoint(self.users)
+        return not verdict.erased and (in_other_project or bool(verdict.foreign))
 
     def streams(self) -> Iterator[tuple[Source, Verdict]]:
-        """The sources with a stream, and the last source of each log that has none any more."""
+        """Yields current stream sources, and each orphaned log's last source, with verdicts."""
         sources = [each for each in chain(*self.inventory.sources.values()) if each.item.stream]
         current = {each.item.name: each.item for each in sources if each.is_current}
         in_use = {source.stream for source in current.values()}
@@ -167,14 +167,14 @@ class Scope:
         return any(each.is_current and each.item.stream == source.stream for each in versions)
 
     def log(self, table: str) -> Verdict:
-        """The verdict for a table of predictions as a whole; ``prediction`` has that for a row."""
+        """Returns the verdict for a whole prediction log. Use ``prediction`` for a row."""
         models = self._models_of(table)
         uses = [use for model in models for use in self.inventory.model_uses(model)]
         projects = frozenset[str]().union(*map(self.inventory.model_projects, models))
         return self.lineage.decide(table, uses, projects)
 
     def searches_log(self, table: str) -> bool:
-        """Whether a prediction log may be that of a project that uses the entity."""
+        """Checks whether a prediction log may belong to a project that uses the entity."""
         projects = self.log(table).projects
         return not projects or not projects.isdisjoint(self.users)
 
@@ -219,14 +219,14 @@ class Scope:
             yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied)
 
     def model(self, family: str) -> Verdict:
-        """The verdict for what all versions of a model family were made from."""
+        """Returns the verdict for a model family's training data, across all versions."""
         uses, projects = self.inventory.model_uses(family), self.inventory.model_projects(family)
         return self.lineage.decide(
             family, uses, projects, copied=self._copied_by_family.get(family)
         )
 
     def step_outputs(self) -> Iterator[tuple[Path, bool]]:
-        """The folder of each cached output of a training step, and whether it is unrelated."""
+        """Yields each cached step output's folder and whether it is unrelated to the entity."""
         for folder in sorted(self.platform.home.steps.glob("*")):
             family = family_of_output(folder)
             yield (
@@ -247,7 +247,7 @@ class Scope:
         )
 
     def reads_entity(self, view_id: str) -> bool:
-        """Whether a view may have counted the entity's events; one that is not known may."""
+        """Checks whether a view may include the entity's events. True for unknown views."""
         versions = self.inventory.view_versions(view_id)
         return not versions or any(self.lineage.reads_entity(v.item.source) for v in versions)
 
@@ -267,7 +267,7 @@ class Scope:
 
     @cached_property
     def _models_by_log(self) -> dict[str, list[str]]:
-        """Families whose names differ only in punctuation share a table."""
+        """Model names by log table. Names that differ only in punctuation share a table."""
         models = defaultdict[str, list[str]](list)
         for name in self.inventory.models:
             models[table_name(name)].append(name)
@@ -289,10 +289,10 @@ def scope_of(
     include: Collection[str] = (),
     exclude: Collection[str] = (),
 ) -> Scope:
-    """The scope of an erasure; finding it changes nothing.
+    """Computes the scope of an erasure without changing anything.
 
-    ``include`` and ``exclude`` name undecided places whose keys are, or are not, the entity's.
-    Raises BadInput for other names.
+    ``include`` and ``exclude`` name undecided locations to erase from or skip. Raises BadInput for
+    any other name.
     """
     inventory = read_inventory(platform)
     applied = [each for each in inventory.entities.get(subject.entity.name, ()) if each.is_current]
@@ -302,17 +302,21 @@ def scope_of(
     if not (include or exclude):
         return scope
     if both := sorted({*include} & {*exclude}):
-        raise BadInput(f"{both[0]} is both included and excluded", "Choose one of the two.")
+        raise BadInput(
+            f"{both[0]} is both included and excluded", "Either include it or exclude it."
+        )
     choices = dict.fromkeys(include, True) | dict.fromkeys(exclude, False)
     undecided = _undecided_places(scope)
     for name in (name for name in choices if name not in undecided):
-        hint = did_you_mean(name, undecided, "undecided places") if undecided else "Leave it out."
-        raise BadInput(f"{name!r} is not an undecided place", hint)
+        hint = (
+            did_you_mean(name, undecided, "undecided locations") if undecided else "Omit this name."
+        )
+        raise BadInput(f"{name!r} is not an undecided location", hint)
     return Scope(platform, subject, Lineage(inventory, subject.entity, choices, is_exact))
 
 
 def _undecided_places(scope: Scope) -> list[str]:
-    """The names of all places for which the operator may have to decide."""
+    """Returns the locations that the operator may need to include or exclude."""
     platform = scope.platform
     tables = {*scope.lineage.tables, *platform.tables()}
     # Predictions are decided row by row, so any log may have undecided ones.

@@ -1,4 +1,4 @@
-"""Searches every file below a folder for a text, in raw bytes and in compressed data."""
+"""Searches every file under a folder for a string, including inside compressed data."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ import pyarrow.parquet as pq
 from tondo.app.erasure.policy.matching import KeyMatcher, Match
 
 SHORTEST = 12
-"""The minimum length in bytes; a shorter text is likely to occur by chance."""
+"""The minimum search string length in bytes. Shorter strings can match by chance."""
 
 
 @dataclass(frozen=True, slots=True)
 class Searched:
-    """How much was searched, the files with a match, and the files that could not be read.
+    """The result of a search: totals, matching files and unreadable files.
 
     In the ``unsure`` files, the match may be part of another key.
     """
@@ -41,10 +41,10 @@ class Searched:
 
 @dataclass(frozen=True, slots=True)
 class Needles:
-    """Texts and raw bytes that are long enough not to occur by chance.
+    """The strings and bytes to search for, all long enough not to match by chance.
 
     A single part of a composite key may also belong to other keys. For such a key, only the bytes
-    that stores use for the whole key are searched. ``longer`` are other keys that contain a text.
+    that stores use for the whole key are searched. ``longer`` are other keys containing this key.
     """
 
     texts: tuple[str, ...] = ()
@@ -53,7 +53,7 @@ class Needles:
 
     @classmethod
     def of(cls, values: Sequence[Any], key: bytes) -> Needles:
-        """The needles of a key; empty if it has no text that is long enough."""
+        """Returns the needles for a key, or no needles if its strings are too short."""
         texts = tuple(v for v in values if isinstance(v, str) and len(v.encode()) >= SHORTEST)
         if len(values) == 1 or not texts:
             return cls(texts)
@@ -73,20 +73,20 @@ def search(
     texts = needles.texts
     files = (p for p in root.rglob("*") if p.is_file() and not p.is_symlink())
     paths = sorted(p for p in files if not any(part in spared for part in (p, *p.parents)))
-    found, unsure, unreadable, size = [], [], [], 0
+    matches, unsure, unreadable, size = [], [], [], 0
     forms = list(dict.fromkeys([*needles.raw, *(form for text in texts for form in _forms(text))]))
     matcher = KeyMatcher(forms, (form for text in needles.longer for form in _forms(text)))
     for number, path in enumerate(paths):
-        name, shown = _shown(path.relative_to(root), texts)
+        name, masked = _shown(path.relative_to(root), texts)
         progress(number, len(paths))
         try:
             size += path.stat().st_size
             match = matcher.match(os.fsencode(name), is_value=True)
             match = match if match is Match.KEY else max(match, _match(path, matcher, texts))
-            if match is Match.KEY or (match and needles.raw):  # these begin with their length
-                found.append(shown)
+            if match is Match.KEY or (match and needles.raw):  # raw keys are length-prefixed
+                matches.append(masked)
             elif match is Match.UNSURE:
-                unsure.append(shown)
+                unsure.append(masked)
         except FileNotFoundError:
             continue
         except (
@@ -97,20 +97,20 @@ def search(
             EOFError,
             zipfile.BadZipFile,
         ) as error:
-            unreadable.append(f"{shown}: {type(error).__name__}")
-    return Searched(len(paths), size, tuple(found), tuple(unreadable), tuple(unsure))
+            unreadable.append(f"{masked}: {type(error).__name__}")
+    return Searched(len(paths), size, tuple(matches), tuple(unreadable), tuple(unsure))
 
 
 def _shown(path: Path, texts: Sequence[str]) -> tuple[str, str]:
-    """A file's name, and the same name with the searched texts masked."""
-    name = shown = str(path)
+    """Returns a path as a string, both unchanged and with the search strings masked."""
+    name = masked = str(path)
     for text in texts:
-        shown = shown.replace(text, "<key>")
-    return name, shown
+        masked = masked.replace(text, "<key>")
+    return name, masked
 
 
 def _forms(text: str) -> list[bytes]:
-    """The possible bytes of a text: UTF-8, and both of its JSON spellings."""
+    """Returns a string's possible encodings: UTF-8 and both JSON-escaped forms."""
     plain = text.encode()
     escaped = text.encode("ascii", "backslashreplace")
     return [plain, orjson.dumps(text)[1:-1], escaped]
@@ -199,21 +199,21 @@ def _inflated(path: Path, data: Any) -> Iterator[bytes]:
     content = bytes(data)
     mark = content[-16:]
     for block in content.split(mark)[1:-1]:
-        _, at = _number(block, 0)
-        size, at = _number(block, at)
-        packed = block[at : at + size]
+        _, offset = _number(block, 0)
+        size, offset = _number(block, offset)
+        packed = block[offset : offset + size]
         yield zlib.decompress(packed, wbits=-15) if b"deflate" in content[:65_536] else packed
 
 
-def _number(data: bytes, at: int) -> tuple[int, int]:
+def _number(data: bytes, offset: int) -> tuple[int, int]:
     """An Avro integer, and the position after it."""
     value, shift = 0, 0
     while True:
-        byte = data[at]
+        byte = data[offset]
         value |= (byte & 0x7F) << shift
-        at, shift = at + 1, shift + 7
+        offset, shift = offset + 1, shift + 7
         if byte < 0x80:
-            return (value >> 1) ^ -(value & 1), at
+            return (value >> 1) ^ -(value & 1), offset
 
 
 _UNPACKED: dict[bytes, Callable[[Path, Any], Iterator[bytes]]] = {

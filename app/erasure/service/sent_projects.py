@@ -1,6 +1,6 @@
 """Finds the key in the data files of projects that were sent for training.
 
-These are a user's files, which the model's code may read, so they are named but not rewritten.
+These are a user's files, which the model's code may read, so they are reported but not rewritten.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ def sent_files_with_key(scope: Scope) -> Iterator[Path]:
     verdicts = map(scope.lineage.table, scope.lineage.tables)
     columns = chain(scope.subject.columns, *(verdict.erased for verdict in verdicts))
     subject = scope.subject.within(columns)
-    known: dict[tuple[str, str, str], bool] = {}  # most runs are sent the same files
+    has_key: dict[tuple[str, str, str], bool] = {}  # most runs are sent the same files
     for file in _data_files(scope):
-        content = file.name, repr(file.folders), file_digest(file.path)
-        if content not in known:
-            known[content] = _has_key(file, subject)
-        if known[content]:
+        cache_key = file.name, repr(file.folders), file_digest(file.path)
+        if cache_key not in has_key:
+            has_key[cache_key] = _has_key(file, subject)
+        if has_key[cache_key]:
             yield file.path
 
 
@@ -57,7 +57,7 @@ def _has_key(file: DataFile, subject: Subject) -> bool:
 
 
 def _as_spelled(subject: Subject, header: Sequence[str]) -> Subject:
-    """The subject in the columns of a file, whose header may say ``Customer ID``."""
+    """Maps the subject's key columns to a file's header names, such as ``Customer ID``."""
 
     def spellings(name: str) -> list[str]:
         return [column for column in header if _plain(column) == _plain(name)]

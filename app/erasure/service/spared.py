@@ -1,4 +1,4 @@
-"""The files in the home that belong to other projects or entities, where the key is theirs."""
+"""Lists files in the home where a matching key belongs to another project or entity."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _tables(scope: Scope) -> Iterator[Path]:
 
 
 def _table_folders(home: Home, table: str) -> tuple[Path, Path]:
-    """PyIceberg used to add ``.db`` to the folder of a namespace."""
+    """Returns both possible folders: older PyIceberg versions add ``.db`` to the namespace."""
     namespace, _, name = table.rpartition(".")
     return home.lake / namespace / name, home.lake / f"{namespace}.db" / name
 
@@ -44,7 +44,7 @@ def _views(scope: Scope) -> Iterator[Path]:
     outage = scope.platform.outage_store() if home.outage.exists() else None
     views = {*online_views(scope.platform), *(outage.views() if outage is not None else ())}
     for path in (*home.online.glob("*"), *home.outage.glob("*")):
-        # A file's name cannot be read back: it has no dots of the view's name, and may be cut.
+        # File names drop dots and may be truncated, so the view name cannot be recovered.
         label = path.name.partition(".")[0]
         owners = [view for view in views if file_label(view) == label]
         if owners and all(scope.is_spared(scope.view(view)) for view in owners):
@@ -59,7 +59,7 @@ def _training(scope: Scope) -> Iterator[Path]:
 
 
 def _models(scope: Scope) -> Iterator[Path]:
-    """Packages, whose categories can be keys, and the checks of services' served values."""
+    """Yields the packages of unrelated models and the check results of unrelated services."""
     home, inventory = scope.platform.home, scope.inventory
     artifacts = LocalArtifacts(home.artifacts)
     with scope.platform.gallery() as gallery:

@@ -1,7 +1,7 @@
-"""Finds what there is of an entity before anything is removed, while it can still be found.
+"""Locates an entity's events, related keys and tables before anything is removed.
 
-That is its events in logs, and related keys and tables. Erasing a card also erases each pair of
-that card and a shop. Only the card's rows contain the keys of such pairs.
+Erasing a card also erases each (card, shop) pair, and only the card's rows contain the keys of
+those pairs.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _EVENTS = 10_000
 class SubjectEvents:
     """The subject's events in one stream: offsets by partition, digests of ids, and rows.
 
-    ``first`` has each partition's first offset that retention has kept.
+    ``first`` holds each partition's earliest retained offset.
     """
 
     source: Source
@@ -60,11 +60,13 @@ class SubjectEvents:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Survey:
-    """What there is of an entity in an installation, for those who erase it.
+    """The data found for an entity, as input to the erasure steps.
 
-    ``rows`` are its rows in the sources by table, and ``changed`` the tables that have some.
-    ``undecided`` collects the names of places that have the key, but possibly as another entity's.
-    ``unread`` says which logs of deleted streams could not be opened.
+    Attributes:
+        rows: The entity's source rows, by table.
+        changed: The tables that contain such rows.
+        undecided: Locations where the key occurs but may belong to another entity.
+        unread: Messages about logs of deleted streams that could not be opened.
     """
 
     scope: Scope
@@ -81,7 +83,7 @@ class Survey:
         return self.scope.platform
 
     def keys(self, view_id: str) -> frozenset[bytes]:
-        """The keys to erase from a view; from one without a definition, all that may be there."""
+        """Returns the keys to erase from a view, or all candidates if it has no definition."""
         if view_id not in self._keys:
             inventory = self.scope.inventory
             versions = inventory.view_versions(view_id)
@@ -110,9 +112,9 @@ class Survey:
         types = dict(zip(entity.keys, entity.types, strict=True))
         values = self.scope.subject.values_as([to_arrow(types[name]) for name in columns])
         if values is not None:
-            own = dict(zip(columns, values, strict=True))
+            key_values = dict(zip(columns, values, strict=True))
             for row in ({},) if len(columns) == len(entity.keys) else chain(*self.rows.values()):
-                if (key := _key_in(entity, {**row, **own})) is not None:
+                if (key := _key_in(entity, {**row, **key_values})) is not None:
                     yield key
 
 
@@ -127,8 +129,8 @@ def surveyed(scope: Scope) -> Survey:
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
         rows[name] += _plain(table)
-    for each in events:
-        rows[each.source.table] += each.rows
+    for stream_events in events:
+        rows[stream_events.source.table] += stream_events.rows
     changed = frozenset(name for name, _ in tables)
     return Survey(scope, events, dict(rows), changed, undecided, tuple(unread))
 
@@ -156,7 +158,7 @@ def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Ta
 
 
 def rows_outside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
-    """The subject's rows in tables that are only read, with the table's address.
+    """Yields the address of each read-only external table with the subject's rows in it.
 
     Raises Unavailable for a table that cannot be reached.
     """
@@ -172,13 +174,15 @@ def rows_outside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Ta
 
 def longer_keys(scope: Scope) -> frozenset[str]:
     """The other keys in the entity's columns that contain this key, such as c77 for c7."""
-    key, *more = scope.subject.values
-    if more or not scope.platform.has_lake:
+    key, *other_parts = scope.subject.values
+    if other_parts or not scope.platform.has_lake:
         return frozenset()
     lake, keys = scope.platform.lake(), set[str]()
     for table in (n for n in lake.tables() if n.removesuffix(DEAD_LETTERS) in scope.lineage.tables):
-        texts = {each.name for each in lake.describe(table).schema if pa.types.is_string(each.type)}
-        for name in texts.intersection(chain(*scope.lineage.table(table).erased)):
+        string_columns = {
+            each.name for each in lake.describe(table).schema if pa.types.is_string(each.type)
+        }
+        for name in string_columns.intersection(chain(*scope.lineage.table(table).erased)):
             for snapshot in fullest(lake.history(table).snapshots):
                 column = lake.scan(table, columns=[name], snapshot=snapshot).column(name)
                 keys.update(column.filter(pc.match_substring(column, key)).unique().to_pylist())
@@ -197,7 +201,7 @@ def _read(source: Source, subject: Subject) -> Iterator[pa.Table]:
 
 
 def _ways(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
-    """The conditions for the subject's rows, for each of its columns that a table has.
+    """Yields a filter for each set of the subject's key columns in ``schema``.
 
     There is no condition for a list, so the rows must still be filtered.
     """
@@ -215,11 +219,11 @@ def fullest(snapshots: Sequence[Snapshot]) -> Iterator[int]:
 
 
 def _plain(rows: pa.Table) -> list[dict[str, Any]]:
-    """Rows in the form of a log: scalar values only, with times in µs."""
-    single = [f.name for f in rows.schema if not pa.types.is_nested(f.type)]
-    columns = [rows.column(name) for name in single]
-    whole = [c.cast(pa.int64()) if pa.types.is_timestamp(c.type) else c for c in columns]
-    return list(pa.table(whole, names=single).to_pylist())
+    """Converts rows to the event log format: scalars only, with times in µs."""
+    names = [f.name for f in rows.schema if not pa.types.is_nested(f.type)]
+    columns = [rows.column(name) for name in names]
+    arrays = [c.cast(pa.int64()) if pa.types.is_timestamp(c.type) else c for c in columns]
+    return list(pa.table(arrays, names=names).to_pylist())
 
 
 def _key_in(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
@@ -237,7 +241,7 @@ def _fits(value: Any, dtype: DType) -> bool:
 
 
 def _events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[SubjectEvents]:
-    """The events in each stream that has some, or whose checkpoints may have the entity's state."""
+    """Yields the subject's events per stream, including streams that may only hold its state."""
     platform, lineage = scope.platform, scope.lineage
     for source, verdict in scope.streams():
         is_read = lineage.reads_entity(source)
@@ -265,10 +269,10 @@ def _events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[Su
 
 def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
     offsets: dict[int, frozenset[int]] = {}
-    first: dict[int, int] = {}
+    first_offsets: dict[int, int] = {}
     rows: list[Mapping[str, Any]] = []
     for partition in range(source.partitions):
-        offset = first[partition] = first_kept(log, partition)
+        offset = first_offsets[partition] = first_kept(log, partition)
         events = []
         while batch := log.read(partition, offset, _EVENTS):
             events += [
@@ -279,11 +283,11 @@ def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
             offset = batch[-1].offset + 1
         offsets[partition] = frozenset(event.offset for event in events)
         rows += [event.row for event in events]
-    return SubjectEvents(source, offsets, _digests(source, rows), tuple(rows), first)
+    return SubjectEvents(source, offsets, _digests(source, rows), tuple(rows), first_offsets)
 
 
 def _digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[bytes]:
-    """The digests of the events' ids; ids of another type than declared are left out."""
+    """Returns the digests of the event IDs, skipping IDs of the wrong type."""
     if not source.id_columns or source.schema is None:
         return frozenset()
     kinds = {name: to_arrow(source.columns[name]) for name in source.id_columns}
@@ -301,5 +305,5 @@ def _digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[byt
 
 
 def _stored_as(kind: pa.DataType) -> pa.DataType:
-    """The type in which logs have values of a type: times are numbers of µs."""
+    """Returns the type that event logs use for ``kind``. Times are stored as integer µs."""
     return pa.int64() if pa.types.is_timestamp(kind) else kind

@@ -70,7 +70,7 @@ def start() -> None:
     home = _home()
     if _write_config(home):
         note(f"wrote {home.config}")
-    # Ray would start replicas for minutes, and then not say which model is missing.
+    # Fail early: Ray would retry the replicas for minutes without naming the missing model.
     with failure_on_record(platform(), PLATFORM, GATEWAY.name, "start"):
         for policy in load_config(home.config).policies.values():
             PolicyTrial(policy)
@@ -98,19 +98,19 @@ def routes(output: OutputOption = Output.table) -> None:
         "POLICY": lambda row: row["policy"] or "-",
         "CACHE": lambda row: f"{row['cacheSeconds']} s" if row["cacheSeconds"] else "-",
     }
-    show_list(here().llm_models(), columns, output, none="There are no models.")
+    show_list(here().llm_models(), columns, output, none="No models are configured.")
 
 
 @app.command()
 def spend(
     by: Annotated[
-        str, typer.Option(help="List by day, project, key, user, model or served, as in user,day.")
+        str, typer.Option(help="Group by day, project, key, user, model or served, e.g. user,day.")
     ] = "",
-    days: Annotated[int, typer.Option(min=1, help="With --by: of the last days.")] = 30,
+    days: Annotated[int, typer.Option(min=1, help="Number of days to cover with --by.")] = 30,
     output: OutputOption = Output.table,
 ) -> None:
-    """List what each account has spent, and its limit. HELD is what replicas have reserved."""
-    none = "Nothing has been spent yet."
+    """List each account's spending and limit. HELD is the amount reserved by replicas."""
+    empty_message = "Nothing has been spent yet."
     if not by:
         account_columns: Columns[LlmAccount] = {
             "ACCOUNT": lambda row: row["account"],
@@ -119,9 +119,9 @@ def spend(
             "HELD": lambda row: row["held"],
             "LIMIT": lambda row: row["limit"],
         }
-        # Scripts of earlier releases expect only accounts with a limit.
+        # Scripts written for earlier releases expect only accounts with a limit.
         rows = here().llm_spend(unlimited=output is Output.table)
-        show_list(rows, account_columns, output, none=none)
+        show_list(rows, account_columns, output, none=empty_message)
         return
     columns: Columns[LlmCost] = {
         **{name.upper(): itemgetter(name) for name in _listed(by)},
@@ -130,7 +130,7 @@ def spend(
         "OUTPUT": lambda row: row["outputTokens"],
         "USD": lambda row: round(row["usd"], 6),
     }
-    show_list(here().llm_costs(by, days), columns, output, none=none)
+    show_list(here().llm_costs(by, days), columns, output, none=empty_message)
 
 
 @app.command("test-policy")
@@ -148,8 +148,8 @@ def try_on_file(
     policies = load_config(_home().config).policies
     if policy not in policies:
         raise NotFound(
-            f"there is no policy {policy!r}",
-            f"Choose another one. Available: {', '.join(policies) or 'none'}.",
+            f"policy {policy!r} not found",
+            f"Available policies: {', '.join(policies) or 'none'}.",
         )
     try:
         lines = file.read_text().splitlines()
@@ -206,17 +206,23 @@ def audit(output: OutputOption = Output.table) -> None:
 @keys.command()
 def create(
     name: Name,
-    project: Annotated[str, typer.Option(help="The project whose budget it uses.")] = "default",
-    user: Annotated[str, typer.Option(help="The user whose budget it uses too.")] = "",
-    models: Annotated[str, typer.Option(help="Comma-separated patterns of models.")] = "*",
+    project: Annotated[str, typer.Option(help="The project to charge usage to.")] = "default",
+    user: Annotated[str, typer.Option(help="Also charge usage to this user's budget.")] = "",
+    models: Annotated[str, typer.Option(help="Allowed models, as comma-separated patterns.")] = "*",
     scopes: Annotated[str, typer.Option(help="Comma-separated scopes.")] = "chat,embeddings,models",
-    usd_per_month: Annotated[float, typer.Option(min=0, help="0 for no limit.")] = 0.0,
-    requests_per_minute: Annotated[int, typer.Option(min=0, help="0 for no limit.")] = 0,
-    tokens_per_minute: Annotated[int, typer.Option(min=0, help="0 for no limit.")] = 0,
+    usd_per_month: Annotated[
+        float, typer.Option(min=0, help="Monthly budget in USD; 0 for no limit.")
+    ] = 0.0,
+    requests_per_minute: Annotated[
+        int, typer.Option(min=0, help="Request rate limit; 0 for no limit.")
+    ] = 0,
+    tokens_per_minute: Annotated[
+        int, typer.Option(min=0, help="Token rate limit; 0 for no limit.")
+    ] = 0,
     days: Annotated[int, typer.Option(min=0, help="Days until it expires; 0 for never.")] = 0,
 ) -> None:
     """Create a key and print it. It is not shown again."""
-    text = here().create_llm_key(
+    secret = here().create_llm_key(
         name,
         project=project,
         user=user,
@@ -227,13 +233,13 @@ def create(
         tokens_per_minute=tokens_per_minute,
         days=days,
     )
-    note(f"The key {name}; save it, because it is not shown again:")
-    say(text)
+    note(f"Created key {name}. Save it now; it will not be shown again:")
+    say(secret)
 
 
 @keys.command("list")
 def list_keys(output: OutputOption = Output.table) -> None:
-    """List the keys, without their text."""
+    """List API keys, without their secrets."""
     columns: Columns[ListedLlmKey] = {
         "NAME": lambda row: row["name"],
         "PROJECT": lambda row: row.get("project", "default"),
@@ -242,8 +248,8 @@ def list_keys(output: OutputOption = Output.table) -> None:
         "USD/MONTH": lambda row: row.get("usd_per_month") or "-",
         "SHA256": lambda row: row["sha256"][:12],
     }
-    none = "There are no keys. Create one with: tondo llm keys create NAME"
-    show_list(here().llm_keys(), columns, output, none=none)
+    empty_message = "There are no keys. Create one with: tondo llm keys create NAME"
+    show_list(here().llm_keys(), columns, output, none=empty_message)
 
 
 @keys.command()
@@ -257,6 +263,6 @@ def _listed(text: str) -> list[str]:
     return [each.strip() for each in text.split(",") if each.strip()]
 
 
-def _share(part: int, whole: int) -> str:
-    """A share as in ``883 of 1000, 88.3 %``; a dash if the whole is 0."""
-    return f"{part} of {whole}, {part / whole:.1%}".replace("%", " %") if whole else "-"
+def _share(count: int, total: int) -> str:
+    """Formats a fraction as ``883 of 1000, 88.3 %``, or as a dash if the total is 0."""
+    return f"{count} of {total}, {count / total:.1%}".replace("%", " %") if total else "-"

@@ -57,7 +57,7 @@ def add(
 @prompts.command()
 def promote(
     prompt: Annotated[str, typer.Argument(help="NAME@VERSION", metavar="PROMPT")],
-    label: Annotated[str, typer.Option(help="Its new label.")] = "production",
+    label: Annotated[str, typer.Option(help="The label to assign.")] = "production",
 ) -> None:
     """Make a version the default for requests, or give it another label."""
     here().promote_prompt(prompt, label)
@@ -96,12 +96,12 @@ def evaluate(
     rubric: Annotated[str, typer.Option(help="The criteria for the judge.")] = "",
     model: Annotated[
         list[str] | None,
-        typer.Option(help="Replaces the prompt's own model; several are compared."),
+        typer.Option(help="Override the prompt's model. Repeat to compare models."),
     ] = None,
     gate: Annotated[bool, typer.Option("--gate", help="Fail if a version is worse.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Score versions of a prompt, or models, on the same cases, and show the worst answers."""
+    """Score prompt versions or models on the same cases, and show the worst responses."""
     import asyncio
 
     from tondo.app.installation.audit_log.record import on_record
@@ -111,30 +111,30 @@ def evaluate(
     from tondo.app.llm.service.prompt_files import read_schema
 
     if grader not in GRADERS:
-        raise Usage(f"there is no grader {grader!r}", f"Choose from {', '.join(GRADERS)}.")
-    for option, value, user in (
+        raise Usage(f"unknown grader {grader!r}", f"Choose from {', '.join(GRADERS)}.")
+    for option, value, required_grader in (
         ("--schema", schema, "schema"),
         ("--judge", judge, "judge"),
         ("--rubric", rubric, "judge"),
     ):
-        if value and grader != user:
-            note(f"warning: {option} has no effect without --grader {user}")
+        if value and grader != required_grader:
+            note(f"warning: {option} has no effect without --grader {required_grader}")
     grading = Grading(grader, read_schema(schema) if schema else None, judge, rubric)
     templates = [_template(version) for version in versions]
-    questions = read_cases(cases, grading, templates)
+    test_cases = read_cases(cases, grading, templates)
 
-    async def work() -> list[VersionScore]:
+    async def run_evaluation() -> list[VersionScore]:
         async with LlmClient(*llm_address(platform())) as client:
             now, runs = platform().clock.now(), open_runs(platform())
             return await score_versions(
-                templates, questions, grading, client, runs, now, model or ()
+                templates, test_cases, grading, client, runs, now, model or ()
             )
 
     with ExitStack() as attempts:  # the scores are stored, and later versions are gated on them
         for template in templates:
             attempts.enter_context(on_record(platform(), "Prompt", template.label, "evaluate"))
-        scores = asyncio.run(work())
-    rows = [_scored_row(scored, questions) for scored in scores]
+        scores = asyncio.run(run_evaluation())
+    rows = [_scored_row(score, test_cases) for score in scores]
     columns: Columns[PromptEvaluation] = {
         "VERSION": lambda row: row["version"],
         "MODEL": lambda row: row["model"],
@@ -149,22 +149,27 @@ def evaluate(
         _show_worst(rows)
     worse = [row["version"] for row in rows if row["verdict"] == "worse"]
     if gate and worse:
-        raise AppError(f"worse than before: {', '.join(worse)}", "Keep the previous version.")
+        raise AppError(
+            f"prompt versions scored worse than before: {', '.join(worse)}",
+            "Keep the previous version.",
+        )
 
 
 def batch(
     file: Annotated[Path, typer.Argument(help="A file, or a folder of files.")],
-    out: Annotated[Path, typer.Argument(help="A new folder for the answers as Parquet.")],
+    out: Annotated[Path, typer.Argument(help="A new folder for the Parquet output.")],
     prompt: Annotated[str, typer.Option(help="NAME[@VERSION], filled from columns.")] = "",
     model: Annotated[str, typer.Option(help="The model to use.")] = "",
     column: Annotated[str, typer.Option(help="The column to send, without a prompt.")] = "",
-    embed: Annotated[bool, typer.Option("--embed", help="Make embeddings of the column.")] = False,
+    embed: Annotated[
+        bool, typer.Option("--embed", help="Compute the column's embeddings.")
+    ] = False,
     workers: Annotated[
-        int, typer.Option(min=1, help="Requests at once: this, times --at-once.")
+        int, typer.Option(min=1, help="Number of workers; each sends --at-once requests.")
     ] = 2,
     at_once: Annotated[int, typer.Option(min=1, help="Concurrent requests per worker.")] = 8,
 ) -> None:
-    """Answer every row of a file on Ray Data. The usual policies and budgets apply.
+    """Run a model on every row of a file with Ray Data. Policies and budgets apply.
 
     If it is interrupted, run the same command again to resume.
     """
@@ -179,7 +184,7 @@ def batch(
             "Set --prompt, or --model and --column.",
         )
     if embed and prompt:
-        raise Usage("a prompt has no embeddings", "Set --model and --column.")
+        raise Usage("--embed cannot be used with --prompt", "Set --model and --column.")
     template = _template(prompt) if prompt else None
     request = RowRequest(model=model, column=column, embeds=embed)
     if template:
@@ -187,11 +192,11 @@ def batch(
     address, cluster = llm_address(platform()), platform().cluster()
     assert cluster is not None
     connect(cluster)
-    here = bool(without_home(platform().home))  # the other nodes cannot read the file
-    rows, failed = answer_file(file, out, request, address, workers, at_once, here=here)
+    run_locally = bool(without_home(platform().home))  # the other nodes cannot read the file
+    rows, failed = answer_file(file, out, request, address, workers, at_once, here=run_locally)
     say(f"wrote {rows} rows to {out}, {failed} of them with an error")
     if rows and failed == rows:
-        raise AppError("all rows failed", f"See the column error in {out}.")
+        raise AppError("all rows failed", f"See the 'error' column in {out}.")
 
 
 def _template(reference: str) -> PromptTemplate:
@@ -204,7 +209,7 @@ def _template(reference: str) -> PromptTemplate:
 
 
 def _show_worst(rows: Sequence[PromptEvaluation]) -> None:
-    """The answers with the lowest scores, with the reasons."""
+    """Prints the lowest-scoring responses and the grader's reasons."""
     answers: list[_VersionAnswer] = [
         {"version": row["version"], **answer} for row in rows for answer in row["answers"]
     ]
@@ -221,11 +226,11 @@ def _show_worst(rows: Sequence[PromptEvaluation]) -> None:
     }
     show_list(worst[:_MOST_SHOWN], columns, Output.table, none="")
     if len(worst) > _MOST_SHOWN or len(answers) > len(worst):
-        note(f"all {len(answers)} answers: -o json")
+        note(f"Use -o json to see all {len(answers)} responses.")
 
 
-def _scored_row(scored: VersionScore, cases: Sequence[Mapping[str, Any]]) -> PromptEvaluation:
-    run, against, comparison = scored.run, scored.against, scored.comparison
+def _scored_row(result: VersionScore, cases: Sequence[Mapping[str, Any]]) -> PromptEvaluation:
+    run, baseline, comparison = result.run, result.against, result.comparison
     low, high = run.interval
     return {
         "version": run.label,
@@ -235,18 +240,18 @@ def _scored_row(scored: VersionScore, cases: Sequence[Mapping[str, Any]]) -> Pro
         "failed": run.failed,
         "cases": len(run.scores),
         "model": run.model,
-        "against": against.label if against else None,
+        "against": baseline.label if baseline else None,
         "difference": comparison.difference if comparison else None,
         "verdict": comparison.verdict if comparison else None,
         "answers": [
             {
                 "variables": case["variables"],
                 "expected": case.get("expected"),
-                "answer": each.answer,
-                "score": each.grade.score,
-                "reason": each.grade.reason,
-                "failed": each.failed,
+                "answer": response.answer,
+                "score": response.grade.score,
+                "reason": response.grade.reason,
+                "failed": response.failed,
             }
-            for case, each in zip(cases, scored.answers, strict=True)
+            for case, response in zip(cases, result.answers, strict=True)
         ],
     }

@@ -4,7 +4,7 @@ from typing_extensions import TypedDict
 
 
 class GuardrailOutcome(TypedDict):
-    """What a policy does to a message; ``becomes`` is the text sent to the model, or the error."""
+    """A policy's result for a message. ``becomes`` is the model's input, or the error."""
 
     outcome: str
     found: list[str]
@@ -12,13 +12,13 @@ class GuardrailOutcome(TypedDict):
 
 
 class GuardrailTestLine(GuardrailOutcome):
-    """What a policy does to one line of a file, numbered from 1."""
+    """A policy's result for one line of a file. Lines are numbered from 1."""
 
     line: int
 
 
 class DetectorAccuracy(TypedDict):
-    """A detector ``found`` this many ``values``, and flagged ``wrong`` harmless ``texts``."""
+    """True positives (``found`` of ``values``) and false positives (``wrong`` of ``texts``)."""
 
     detector: str
     found: int

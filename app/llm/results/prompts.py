@@ -74,7 +74,7 @@ class PromotedPrompt(TypedDict):
 
 
 class PromptCaseResult(TypedDict):
-    """The answer to one evaluation case, with a score from 0 to 1."""
+    """The response to one evaluation case, with a score from 0 to 1."""
 
     variables: dict[str, Any]
     expected: Any

@@ -1,4 +1,4 @@
-"""Keeps the answers to the rows of a table until there is one for each, so that none is lost."""
+"""Logs batch responses as they arrive, so that an interrupted batch can resume."""
 
 from __future__ import annotations
 
@@ -14,47 +14,47 @@ from tondo.app.errors import BadInput
 
 
 class RowAnswer(NamedTuple):
-    """The answer to a row, or why there is none."""
+    """The model's response for a row, or an error message."""
 
     answer: Any = None
     error: str = ""
 
 
 class AnswerLog:
-    """A folder beside the result; each worker appends to a file of its own there."""
+    """A folder next to the output, in which each worker appends responses to its own file."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self._file = -1
 
     @classmethod
-    def beside(cls, out: Path, about: Mapping[str, Any]) -> AnswerLog:
-        """The log of an unfinished run with the same rows and requests, or a new one.
+    def beside(cls, out: Path, batch_info: Mapping[str, Any]) -> AnswerLog:
+        """Opens the log of a matching unfinished run, or creates a new log.
 
-        Raises BadInput if the folder has answers to others.
+        Raises BadInput if the folder contains responses for different rows or requests.
         """
         log = cls(out.absolute().with_name(f"{out.name}.unfinished"))
-        path, text = log.folder / "about.json", orjson.dumps(about, default=str)
+        path, text = log.folder / "about.json", orjson.dumps(batch_info, default=str)
         if path.exists() and path.read_bytes() != text:
             if not all(each.error for each in log.answers().values()):
                 raise BadInput(
-                    f"{log.folder} has answers to other rows or requests",
-                    "Finish that run with its own command, or remove the folder.",
+                    f"{log.folder} contains an unfinished batch with other rows or requests",
+                    "Rerun the original command to finish that batch, or remove the folder.",
                 )
-            log.remove()  # nothing was answered, for example because the model's name was wrong
+            log.remove()  # every request failed, for example because the model's name was wrong
         log.folder.mkdir(exist_ok=True)
         path.write_bytes(text)
         return log
 
     def add(self, row: int, answer: RowAnswer) -> None:
-        """Appends the answer to a row, with one write, so that no reader sees a part of it."""
+        """Appends a row's response in a single write, so readers never see a partial line."""
         if self._file < 0:
             path = self.folder / f"{os.uname().nodename}-{os.getpid()}.jsonl"
             self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         os.write(self._file, orjson.dumps([row, *answer]) + b"\n")
 
     def answers(self) -> dict[int, RowAnswer]:
-        """The answers so far by the row's number; an answer replaces an earlier error."""
+        """Returns the logged responses by row number. A success overrides an error."""
         answers: dict[int, RowAnswer] = {}
         for path in self.folder.glob("*.jsonl"):
             for line in path.read_bytes().splitlines():

@@ -45,10 +45,12 @@ def load_config(path: Path) -> GatewayConfig:
         data = read_yaml_text(path.read_text())
         return read_config(data)
     except FileNotFoundError:
-        raise NotFound(f"there is no {path}", "Run `tondo llm init` to create it.") from None
+        raise NotFound(
+            f"gateway configuration {path} not found", "Run `tondo llm init` to create it."
+        ) from None
     except (ConfigurationError, yaml.YAMLError) as error:
-        what = error.what if isinstance(error, ConfigurationError) else str(error)
-        raise SettingsError(f"{path}: {what}", getattr(error, "hint", "")) from None
+        message = error.what if isinstance(error, ConfigurationError) else str(error)
+        raise SettingsError(f"{path}: {message}", getattr(error, "hint", "")) from None
 
 
 def write_default_config(home: LlmHome) -> bool:
@@ -100,7 +102,7 @@ def make_gateway(platform: Platform, replica: str, ledger: Ledger, meters: Meter
 
 
 def _with_features(config: GatewayConfig, platform: Platform) -> GatewayConfig:
-    """Adds this installation's prediction service for features, unless another one is set."""
+    """Defaults feature lookups to this installation's prediction service."""
     cluster, key = platform.cluster(), platform.home.operator_key
     if config.features is not None or cluster is None or not cluster.http:
         return config
@@ -114,7 +116,7 @@ def open_prompts(platform: Platform) -> PromptStore:
 
 
 def open_runs(platform: Platform) -> RunStore:
-    """The stored runs of evaluations."""
+    """Opens the store of evaluation runs."""
     return RunStore(LlmHome.of(platform).evaluations)
 
 
@@ -138,24 +140,24 @@ def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math
     put_aside(platform.home.gateway, platform.home.provider_secrets, os.environ)
     start_ledger(platform)
     replicas = load_config(LlmHome.of(platform).config).replicas
-    build, placed = partial(build_gateway, cluster.home), beside(platform.home)
-    if placed:
-        placed["num_cpus"] = 0  # the machine of Ray's head often offers none
+    build, placement = partial(build_gateway, cluster.home), beside(platform.home)
+    if placement:
+        placement["num_cpus"] = 0  # the Ray head node often has no CPUs to schedule
     try:
-        deploy(build, replicas=replicas, placed=placed, timeout_s=timeout_s)
+        deploy(build, replicas=replicas, placed=placement, timeout_s=timeout_s)
     except RuntimeError as error:
         raise not_started(str(error)) from error
 
 
 def not_started(message: str) -> Unavailable:
-    """The error for a gateway whose replicas fail, from Serve's message with their traceback."""
+    """Builds a startup error from the replica traceback in Ray Serve's message."""
     lines = message.splitlines()
     errors = [n for n, line in enumerate(lines) if "Error: " in line]
     if not errors:
         return Unavailable(f"the gateway did not start: {message}", "Run `tondo doctor`.")
-    what, *rest = lines[errors[-1] :]
+    error_line, *rest = lines[errors[-1] :]
     hints = [line.removeprefix("Hint: ") for line in rest if line.startswith("Hint: ")]
-    reason = what.partition("Error: ")[2]
+    reason = error_line.partition("Error: ")[2]
     return Unavailable(f"the gateway did not start: {reason}", *hints[:1])
 
 

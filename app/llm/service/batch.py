@@ -1,4 +1,4 @@
-"""Answers every row of a table with a model, on Ray Data and through the gateway."""
+"""Runs a model on every row of a table, using Ray Data and the gateway."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tondo.genai_gateway.errors import GatewayError
 ANSWER, ERROR = "answer", "error"
 _ROW = "__row"
 _ROWS = 256
-# So many texts are embedded by one request.
+# The number of inputs per embedding request.
 _TEXTS = 32
 _START_S = 600
 
@@ -32,7 +32,7 @@ class RowRequest:
     """The request for each row.
 
     It calls a stored prompt whose ``variables`` are columns, or sends the text of one ``column`` to
-    a model. With ``embeds``, the answers are the embeddings of the texts.
+    a model. With ``embeds``, the output is the column's embeddings.
     """
 
     prompt: str = ""
@@ -78,41 +78,45 @@ def answer_file(
             f"Choose from {', '.join(rows.schema.names)}.",
         )
     log = AnswerLog.beside(out, {"request": asdict(request), "rows": _identity(source)})
-    known = {row for row, answer in log.answers().items() if not answer.error}
+    completed = {row for row, answer in log.answers().items() if not answer.error}
     with scratch_beside(out) as folder:
         path = folder / "rows.parquet"
-        left = write_tables(path, _left(rows, known))
-        if here or left <= _ROWS:  # a single worker would only take longer to start
-            answers = BatchAnswers(request, address, log.folder, workers * at_once)
-            for table in _left(rows, known):
-                for first in range(0, table.num_rows, _ROWS):
-                    answers(table.slice(first, _ROWS))
+        pending_count = write_tables(path, _left(rows, completed))
+        if here or pending_count <= _ROWS:  # a single worker would only take longer to start
+            worker = BatchAnswers(request, address, log.folder, workers * at_once)
+            for table in _left(rows, completed):
+                for start in range(0, table.num_rows, _ROWS):
+                    worker(table.slice(start, _ROWS))
         else:
-            _answer_on_ray(path, left, workers * at_once, (request, address, log.folder))
-        whole = folder / "whole"
-        whole.mkdir()
-        found = log.answers()
-        count = write_tables(whole / "answers.parquet", _answered(rows, found, request.embeds))
-        whole.rename(out)
+            _answer_on_ray(path, pending_count, workers * at_once, (request, address, log.folder))
+        staging = folder / "whole"
+        staging.mkdir()
+        responses = log.answers()
+        count = write_tables(
+            staging / "answers.parquet", _answered(rows, responses, request.embeds)
+        )
+        staging.rename(out)
     log.remove()
-    return count, sum(bool(answer.error) for answer in found.values())
+    return count, sum(bool(answer.error) for answer in responses.values())
 
 
-def _answer_on_ray(path: Path, left: int, at_once: int, arguments: tuple[Any, ...]) -> None:
+def _answer_on_ray(
+    path: Path, row_count: int, concurrency: int, arguments: tuple[Any, ...]
+) -> None:
     import ray
 
     from tondo.features.on_ray.runner import quiet_ray_data
 
     quiet_ray_data()
-    # Each worker waits for many answers at a time, so more than one for each core only cost memory.
+    # Workers send requests concurrently, so more than one per core only wastes memory.
     cores = int(ray.cluster_resources().get("CPU", 1))
-    workers = max(1, min(cores, at_once, -(-left // _ROWS)))
-    # Else the first workers would have finished before the others start.
+    workers = max(1, min(cores, concurrency, -(-row_count // _ROWS)))
+    # Otherwise the first workers would finish before the others start.
     ray.data.DataContext.get_current().wait_for_min_actors_s = _START_S
-    size = min(_ROWS, -(-left // workers))
-    ray.data.read_parquet(str(path)).repartition(-(-left // size)).map_batches(
+    size = min(_ROWS, -(-row_count // workers))
+    ray.data.read_parquet(str(path)).repartition(-(-row_count // size)).map_batches(
         BatchAnswers,
-        fn_constructor_args=(*arguments, at_once // workers),
+        fn_constructor_args=(*arguments, concurrency // workers),
         batch_size=None,
         batch_format="pyarrow",
         compute=ray.data.ActorPoolStrategy(size=workers, max_tasks_in_flight_per_actor=1),
@@ -121,22 +125,22 @@ def _answer_on_ray(path: Path, left: int, at_once: int, arguments: tuple[Any, ..
 
 
 def _identity(source: Path) -> list[Any]:
-    """What tells whether a file or folder is still the same."""
+    """Returns file paths, sizes and modification times, to detect changed input."""
     files = sorted(path for path in [source, *source.rglob("*")] if path.is_file())
     return [(str(f.absolute()), f.stat().st_size, f.stat().st_mtime_ns) for f in files]
 
 
 def _numbered(rows: WholeFiles) -> Iterator[pa.Table]:
-    first = 0
+    start = 0
     for table in rows.tables():
-        yield table.append_column(_ROW, pa.array(range(first, first + table.num_rows), pa.int64()))
-        first += table.num_rows
+        yield table.append_column(_ROW, pa.array(range(start, start + table.num_rows), pa.int64()))
+        start += table.num_rows
 
 
-def _left(rows: WholeFiles, known: set[int]) -> Iterator[pa.Table]:
-    """The rows without an answer, with their numbers."""
+def _left(rows: WholeFiles, completed: set[int]) -> Iterator[pa.Table]:
+    """Yields the rows that still need a response, with their row numbers."""
     for table in _numbered(rows):
-        mask = pa.array([number not in known for number in table[_ROW].to_pylist()], pa.bool_())
+        mask = pa.array([number not in completed for number in table[_ROW].to_pylist()], pa.bool_())
         yield table.filter(mask)
 
 
@@ -145,8 +149,8 @@ def _answered(
 ) -> Iterator[pa.Table]:
     kind = pa.list_(pa.float32()) if embeds else pa.string()
     for table in _numbered(rows):
-        found = [answers[number] for number in table[_ROW].to_pylist()]
-        yield _with_answers(table.drop_columns([_ROW]), found, kind)
+        responses = [answers[number] for number in table[_ROW].to_pylist()]
+        yield _with_answers(table.drop_columns([_ROW]), responses, kind)
 
 
 def _with_answers(table: pa.Table, answers: list[RowAnswer], kind: pa.DataType) -> pa.Table:
@@ -155,7 +159,7 @@ def _with_answers(table: pa.Table, answers: list[RowAnswer], kind: pa.DataType) 
 
 
 class BatchAnswers:
-    """Answers batches of rows, ``at_once`` requests at a time, and logs each answer as it comes."""
+    """Sends rows to the gateway, ``at_once`` requests at a time, and logs each response."""
 
     def __init__(
         self, request: RowRequest, address: tuple[str, str], log: Path, at_once: int
@@ -166,30 +170,30 @@ class BatchAnswers:
         self._log = AnswerLog(log)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
-        """The numbers of the rows, whose answers are in the log."""
+        """Logs a response for each row and returns the row numbers."""
         asyncio.run(self._answer(batch.to_pylist()))
         return batch.select([_ROW])
 
     async def _answer(self, rows: list[dict[str, Any]]) -> None:
-        gate, size = asyncio.Semaphore(self._at_once), _TEXTS if self._request.embeds else 1
+        semaphore, size = asyncio.Semaphore(self._at_once), _TEXTS if self._request.embeds else 1
         async with LlmClient(*self._address) as client:
 
-            async def some(rows: list[dict[str, Any]]) -> None:
-                async with gate:
+            async def process_chunk(rows: list[dict[str, Any]]) -> None:
+                async with semaphore:
                     try:
                         answers = [RowAnswer(each) for each in await self._ask(client, rows)]
                     except (GatewayError, Unavailable) as error:
-                        # The answers to other rows have been paid for, and must not be lost.
+                        # Other rows' responses have been paid for, and must not be lost.
                         answers = [RowAnswer(error=error.what)] * len(rows)
                 if len(rows) > 1 and answers[0].error:
-                    # One of the texts may be the reason.
-                    await asyncio.gather(*(some([row]) for row in rows))
+                    # A single bad input can fail the request, so retry row by row.
+                    await asyncio.gather(*(process_chunk([row]) for row in rows))
                     return
                 for row, answer in zip(rows, answers, strict=True):
                     self._log.add(row[_ROW], answer)
 
-            parts = (rows[first : first + size] for first in range(0, len(rows), size))
-            await asyncio.gather(*map(some, parts))
+            parts = (rows[start : start + size] for start in range(0, len(rows), size))
+            await asyncio.gather(*map(process_chunk, parts))
 
     async def _ask(self, client: LlmClient, rows: list[dict[str, Any]]) -> list[Any]:
         request = self._request

@@ -45,19 +45,21 @@ class Grading:
     rubric: str = ""
 
     def grader(self, client: LlmClient) -> Grader:
-        """The grader. Raises BadInput if a setting is missing."""
+        """Builds the grader. Raises BadInput if a required setting is missing."""
         if self.name == "schema":
             if self.schema is None:
-                raise BadInput("the grader schema needs a JSON schema", "Add --schema FILE.")
+                raise BadInput("the schema grader needs a JSON schema", "Add --schema FILE.")
             return conforms_to(dict(self.schema))
         if self.name == "judge":
             if not (self.judge and self.rubric):
-                raise BadInput("a judge needs a model and a rubric", "Add --judge and --rubric.")
+                raise BadInput(
+                    "the judge grader needs a model and a rubric", "Add --judge and --rubric."
+                )
             return judged_by(client.ask, self.judge, self.rubric)
         return exact if self.name == "exact" else matches
 
     def measure(self, cases: Sequence[Mapping[str, Any]]) -> str:
-        """Identifies these cases and this way of grading: 16 digits of a SHA-256."""
+        """Returns a 16-digit SHA-256 fingerprint of the cases and grader settings."""
         grader = orjson.dumps([self.name, dict(self.schema or {}), self.judge, self.rubric])
         raw = orjson.dumps([list(cases), grader.decode()], option=orjson.OPT_SORT_KEYS)
         return hashlib.sha256(raw).hexdigest()[:16]
@@ -65,7 +67,7 @@ class Grading:
 
 @dataclass(frozen=True, slots=True)
 class VersionScore:
-    """The run of a version, its comparison with another run, and the answers to the cases."""
+    """A prompt version's evaluation run, graded responses and baseline comparison."""
 
     run: EvaluationRun
     answers: Sequence[GradedAnswer]
@@ -84,11 +86,11 @@ async def score_versions(
 ) -> list[VersionScore]:
     """Runs, stores and compares versions of a prompt. ``at`` is the time in microseconds (UTC).
 
-    ``models`` replace the prompt's own: each version runs on each. All are compared with the first.
-    A single one is compared with the last run of another version on the same cases.
+    ``models`` overrides the prompt's model, and every version runs on every model. The first run is
+    the baseline for the rest, and is compared with another version's latest run on the same cases.
     """
-    measure, grader = grading.measure(cases), grading.grader(client)
-    scored: list[VersionScore] = []
+    fingerprint, grader = grading.measure(cases), grading.grader(client)
+    results: list[VersionScore] = []
     for template, model in product(templates, models or ("",)):
         fill = partial(_request, template, model)
         questions = [{**case, "question": _question(template, case["variables"])} for case in cases]
@@ -97,8 +99,8 @@ async def score_versions(
         run = EvaluationRun(
             prompt=template.name,
             version=template.version,
-            measure=measure,
-            at=at + len(scored),  # runs are stored by their time
+            measure=fingerprint,
+            at=at + len(results),  # runs are stored by their time
             scores=scores,
             failed=sum(answer.failed for answer in answers),
             model=model or template.model,
@@ -106,13 +108,13 @@ async def score_versions(
         others = [
             other
             for other in store.runs(run.prompt)
-            if other.measure == measure and other.version != run.version
+            if other.measure == fingerprint and other.version != run.version
         ]
-        against = scored[0].run if scored else others[-1] if others else None
+        baseline = results[0].run if results else others[-1] if others else None
         store.add(run)
-        comparison = compare(scores, against.scores) if against else None
-        scored.append(VersionScore(run, answers, against, comparison))
-    return scored
+        comparison = compare(scores, baseline.scores) if baseline else None
+        results.append(VersionScore(run, answers, baseline, comparison))
+    return results
 
 
 def _request(template: PromptTemplate, model: str, variables: Mapping[str, Any]) -> dict[str, Any]:
@@ -121,7 +123,7 @@ def _request(template: PromptTemplate, model: str, variables: Mapping[str, Any])
 
 
 def _question(template: PromptTemplate, variables: Mapping[str, Any]) -> Any:
-    """What a judge reads as the question: the messages, or only the variables of features."""
+    """Returns the judge's question: the rendered messages, or the variables if rendering fails."""
     try:
         return template.fill(variables)["messages"]
     except BadRequest:
@@ -133,26 +135,28 @@ def read_cases(
 ) -> list[dict[str, Any]]:
     """Reads cases from a JSON Lines or YAML file: their ``variables`` and the ``expected`` answer.
 
-    The ``templates`` say which variables are booleans or numbers. Raises BadInput, which names the
-    wrong case, or one without an expected answer if the grader needs it.
+    The ``templates`` say which variables are booleans or numbers. Raises BadInput if a case is
+    invalid or lacks an expected answer that the grader needs.
     """
     try:
         text = path.read_text()
-        lines = path.suffix.lower() in (".jsonl", ".ndjson")
-        cases = [orjson.loads(t) for t in text.splitlines() if t.strip()] if lines else None
+        is_jsonl = path.suffix.lower() in (".jsonl", ".ndjson")
+        cases = [orjson.loads(t) for t in text.splitlines() if t.strip()] if is_jsonl else None
         cases = read_yaml_text(text) if cases is None else cases
     except (OSError, UnicodeDecodeError, ValueError, yaml.YAMLError) as error:
         raise BadInput(f"{path} cannot be read: {error}", "Use JSON Lines or YAML.") from None
     if not isinstance(cases, list) or not cases:
         raise BadInput(f"{path} has no list of cases", _SHAPE)
-    texts = {v.name for template in templates for v in template.variables if v.type == "text"}
+    text_variables = {
+        v.name for template in templates for v in template.variables if v.type == "text"
+    }
     for number, case in enumerate(cases, 1):
         if not isinstance(case, dict) or not isinstance(case.get("variables"), dict):
             raise BadInput(f"{path}: case {number} has no variables", _SHAPE)
         if grading.name in ("exact", "regex") and case.get("expected") is None:
             raise BadInput(f"case {number} has no expected answer", _SHAPE)
         variables = case["variables"]
-        variables |= {name: as_json(variables[name]) for name in variables.keys() - texts}
+        variables |= {name: as_json(variables[name]) for name in variables.keys() - text_variables}
     return [as_written(case) for case in cases]
 
 

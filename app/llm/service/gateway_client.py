@@ -48,15 +48,15 @@ class LlmClient:
         await self._http.aclose()
 
     async def ask(self, body: Mapping[str, Any]) -> str:
-        """The text of an answer.
+        """Sends a chat completion request and returns the response text.
 
         Raises GatewayError if only this request fails, BadInput if all others would fail too (a
-        wrong key, an unknown model or prompt), and Unavailable if the gateway does not run.
+        wrong key, an unknown model or prompt), and Unavailable if the gateway is not running.
         """
         return await self._post("chat/completions", body, _text)
 
     async def embed(self, model: str, texts: Sequence[str]) -> list[list[float]]:
-        """The embeddings of texts. Raises the same errors."""
+        """Returns an embedding for each string. Raises the same errors as ``ask``."""
         return await self._post("embeddings", {"model": model, "input": texts}, _vectors)
 
     async def _post(self, path: str, body: Mapping[str, Any], read: Callable[[Any], _T]) -> _T:
@@ -92,12 +92,12 @@ def llm_address(platform: Platform) -> tuple[str, str]:
     return cluster.http, path.read_text().strip() if path.exists() else ""
 
 
-def _text(answer: Any) -> str:
-    return str(answer["choices"][0]["message"]["content"] or "")
+def _text(response: Any) -> str:
+    return str(response["choices"][0]["message"]["content"] or "")
 
 
-def _vectors(answer: Any) -> list[list[float]]:
-    return [row["embedding"] for row in answer["data"]]
+def _vectors(response: Any) -> list[list[float]]:
+    return [row["embedding"] for row in response["data"]]
 
 
 def _read(response: httpx.Response, read: Callable[[Any], _T]) -> _T:
@@ -105,14 +105,14 @@ def _read(response: httpx.Response, read: Callable[[Any], _T]) -> _T:
         data = response.json()
         if response.status_code == 200:
             return read(data)
-        what = str(data["error"]["message"])
+        message = str(data["error"]["message"])
     except (ValueError, KeyError, TypeError, IndexError):
-        what = f"the gateway answered {response.status_code} without valid JSON"
+        message = f"the gateway returned HTTP {response.status_code} without valid JSON"
     if response.status_code in _NOT_OURS:
-        raise BadInput(what, "See `tondo llm routes` and `tondo llm prompts list`.")
+        raise BadInput(message, "See `tondo llm routes` and `tondo llm prompts list`.")
     if response.status_code < 500:
-        raise GatewayError(what)
-    raise UpstreamFailed(what)
+        raise GatewayError(message)
+    raise UpstreamFailed(message)
 
 
 def _wait_s(response: httpx.Response) -> float:

@@ -25,7 +25,7 @@ class LlmKeyFile:
     path: Path
 
     def entries(self) -> list[ListedLlmKey]:
-        """Every valid key, oldest first, without its text."""
+        """Every valid key, oldest first, without its secret."""
         try:
             entries: list[ListedLlmKey] = json.loads(self.path.read_text())
         except FileNotFoundError:
@@ -33,9 +33,9 @@ class LlmKeyFile:
         return entries
 
     def create(self, name: str, **limits: Unpack[LlmKeyOptions]) -> str:
-        """Creates a key and returns its text, which is not stored. Raises BadInput, Conflict."""
-        text = _PREFIX + secrets.token_urlsafe(32)
-        entry: ListedLlmKey = {"name": name, "sha256": digest(text), **limits}
+        """Creates a key and returns its secret, which is not stored. Raises BadInput, Conflict."""
+        secret = _PREFIX + secrets.token_urlsafe(32)
+        entry: ListedLlmKey = {"name": name, "sha256": digest(secret), **limits}
         try:
             caller_of(dict(entry))
         except (ConfigurationError, TypeError) as error:
@@ -44,20 +44,20 @@ class LlmKeyFile:
             entries = self.entries()
             if any(other["name"] == name for other in entries):
                 raise Conflict(
-                    f"there is already a key {name!r}", "Choose another name, or revoke it first."
+                    f"key {name!r} already exists", "Choose another name, or revoke it first."
                 )
             self._write([*entries, entry])
-        return text
+        return secret
 
     def revoke(self, name: str) -> None:
         """Removes a key. Raises NotFound."""
         with locked(self.path.with_suffix(".lock")):
             entries = self.entries()
-            left = [entry for entry in entries if entry["name"] != name]
-            if len(left) == len(entries):
+            remaining = [entry for entry in entries if entry["name"] != name]
+            if len(remaining) == len(entries):
                 hint = did_you_mean(name, [entry["name"] for entry in entries], "keys")
-                raise NotFound(f"there is no key {name!r}", hint)
-            self._write(left)
+                raise NotFound(f"key {name!r} not found", hint)
+            self._write(remaining)
 
     def _write(self, entries: list[ListedLlmKey]) -> None:
         write_private(self.path, json.dumps(entries, indent=1))

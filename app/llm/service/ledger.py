@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def redis_place(settings: Settings) -> RedisPlace | None:
-    """The Redis of the event logs, which persists every write, or else the online store's."""
+    """Returns the ledger's Redis, if any. Prefers the event log's, which persists every write."""
     stream, online = settings.stream, settings.online
     if "redis" not in (stream.log, online.store):
         return None
@@ -34,7 +34,7 @@ def redis_place(settings: Settings) -> RedisPlace | None:
 
 
 def start_ledger(platform: Platform) -> None:
-    """Starts the actor that owns the ledger's file; Redis needs none."""
+    """Starts the actor that owns the ledger file, unless the ledger is in Redis."""
     from tondo.genai_gateway import on_ray
 
     if redis_place(platform.settings) is None:
@@ -46,12 +46,12 @@ def open_ledger(settings: Settings) -> Ledger:
     """Opens the ledger for a replica on the cluster."""
     from tondo.genai_gateway.on_ray import RayLedger, find_ledger
 
-    place = redis_place(settings)
-    if place is None:
+    location = redis_place(settings)
+    if location is None:
         return RayLedger(find_ledger(NAMESPACE))
     from tondo.genai_gateway.money.redis import RedisLedger
 
-    return RedisLedger(place)
+    return RedisLedger(location)
 
 
 def read_balances(platform: Platform) -> list[Balance]:
@@ -59,10 +59,10 @@ def read_balances(platform: Platform) -> list[Balance]:
 
     Raises Unavailable.
     """
-    place = redis_place(platform.settings)
-    if place is not None:
+    location = redis_place(platform.settings)
+    if location is not None:
         try:
-            return asyncio.run(_read_redis(place))
+            return asyncio.run(_read_redis(location))
         except GatewayError as error:
             raise Unavailable(error.what, error.hint) from None
     cluster = platform.cluster()
@@ -82,10 +82,10 @@ def read_balances(platform: Platform) -> list[Balance]:
         return asyncio.run(ledger.balances())
 
 
-async def _read_redis(place: RedisPlace) -> list[Balance]:
+async def _read_redis(location: RedisPlace) -> list[Balance]:
     from tondo.genai_gateway.money.redis import RedisLedger
 
-    ledger = RedisLedger(place)
+    ledger = RedisLedger(location)
     try:
         return await ledger.balances()
     finally:

@@ -1,4 +1,4 @@
-"""Reads the files of prompts and of JSON schemas, which may be YAML."""
+"""Reads prompts and JSON schemas from YAML or JSON files."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.app.errors import BadInput
 from tondo.features.values.yaml_text import as_json, as_written, read_yaml_text
 
 _TEXTS = frozenset({"stop", "name", "title", "description", "required", "pattern", "user"})
-"""Settings of a request, and keywords of a JSON schema, whose values are text."""
+"""Request settings and JSON schema keywords whose values are strings."""
 
 
 def read_prompt(file: Path) -> Any:
@@ -39,16 +39,16 @@ def _is_text(variable: dict[str, Any]) -> bool:
 
 
 def _with_types(data: Any) -> Any:
-    """Settings or a schema, in which ``enum: [yes, no]`` is text and ``strict: yes`` is not."""
+    """Resolves YAML scalars: ``enum: [yes, no]`` holds strings, but ``strict: yes`` is a bool."""
     if isinstance(data, list):
         return [_with_types(item) for item in data]
     if not isinstance(data, dict):
         return as_json(data)
-    has_texts = data.get("type") not in ("boolean", "integer", "number")
-    texts = _TEXTS | ({"enum", "const", "default"} if has_texts else set())
+    has_strings = data.get("type") not in ("boolean", "integer", "number")
+    string_keys = _TEXTS | ({"enum", "const", "default"} if has_strings else set())
     return {
         key: as_written(value)
-        if key in texts and not isinstance(value, dict)
+        if key in string_keys and not isinstance(value, dict)
         else _with_types(value)
         for key, value in data.items()
     }

@@ -1,4 +1,4 @@
-"""What was spent on language models, and what is left of the limits."""
+"""Reports LLM spending and remaining budgets."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _DIMENSIONS: dict[str, CostDimension] = {name: name for name in get_args(CostDim
 
 
 def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
-    """What each account has spent, what replicas hold, and its limit. Raises Unavailable.
+    """Returns each account's spending, reservations and limit. Raises Unavailable.
 
-    If they are ``unlimited``, keys and projects have the cost of this month.
+    With ``unlimited``, also includes this month's costs for keys and projects without a limit.
     """
     rows: list[LlmAccount] = []
     for balance in read_balances(platform):
@@ -39,12 +39,12 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
         )
     if not unlimited:
         return rows
-    known = {row["account"] for row in rows if row["unit"] == "usd"}
+    ledger_accounts = {row["account"] for row in rows if row["unit"] == "usd"}
     month = Meter("", "usd", 0).window(platform.clock.now())
     for kind in ("project", "key"):
         for total in _spending(platform).totals([kind], month):
             account = f"{kind} {total[kind]}"
-            if account not in known:
+            if account not in ledger_accounts:
                 spent, limit = total["nano_usd"] / _NANO, _budget(platform, kind, total[kind])
                 rows.append(
                     {
@@ -100,13 +100,13 @@ def accounts_of(
 def spending(
     platform: Platform, by: Sequence[str], days: int, projects: Collection[str] | None = None
 ) -> list[LlmCost]:
-    """Requests, tokens and cost of the last days, for each value of what they are listed by.
+    """Returns requests, tokens and costs for the last ``days``, grouped by ``by``.
 
     With ``projects``, only their requests count.
     """
     if not by or not set(by) <= _DIMENSIONS.keys():
         raise BadInput(
-            f"spending cannot be listed by {','.join(by)!r}",
+            f"spending cannot be grouped by {','.join(by)!r}",
             f"Choose from {', '.join(_DIMENSIONS)}.",
         )
     rows: list[LlmCost] = []

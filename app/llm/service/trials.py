@@ -1,4 +1,4 @@
-"""Tries out guardrails: policies on texts, and detectors on public data."""
+"""Tests guardrail policies on sample messages, and detectors on public data."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _NAMES = {5: "ip, version 6", 7: "phone, in Europe"}
 class PolicyTrial:
     """A policy that is prepared once and tested on many texts.
 
-    Raises SettingsError if a model that it needs cannot be had.
+    Raises SettingsError if a required model is unavailable.
     """
 
     def __init__(self, policy: Policy) -> None:
@@ -59,7 +59,7 @@ class PolicyTrial:
             raise SettingsError(error.what, error.hint) from None
 
     def __call__(self, line: str) -> GuardrailOutcome:
-        """What the input steps find, the text that the model would see, and the outcome.
+        """Runs the input steps and returns the outcome, findings and resulting model input.
 
         ``line`` is a user's message, or a complete chat request as JSON.
         """
@@ -68,14 +68,14 @@ class PolicyTrial:
         try:
             request = _request(line)
             visited = visit_request(request, visitor)
-            becomes = " | ".join(filter(None, map(text_of, visited.parts())))
+            output = " | ".join(filter(None, map(text_of, visited.parts())))
             outcome = "passed" if visited == request else "changed"
         except Blocked as error:
-            becomes, outcome = error.what, "refused"
+            output, outcome = error.what, "refused"
         except BadRequest as error:
-            becomes, outcome = error.what, "no request"
+            output, outcome = error.what, "no request"
         findings = [f"{step}:{kind}" for _, step, kind, _ in report.findings]
-        return {"outcome": outcome, "found": findings, "becomes": becomes}
+        return {"outcome": outcome, "found": findings, "becomes": output}
 
 
 def _request(line: str) -> ChatRequest:
@@ -88,10 +88,9 @@ def _request(line: str) -> ChatRequest:
 
 
 def measure_detectors() -> list[DetectorAccuracy]:
-    """How many real values each detector finds, and how often it is wrong; always the same.
+    """Measures each detector's true and false positives on deterministic test data.
 
-    It ``found`` so many of the ``values``, and something in ``wrong`` of ``texts`` harmless texts.
-    Raises Unavailable if the packages with the data are not installed.
+    Raises Unavailable if the test data packages are not installed.
     """
     try:
         from bastioncorpus import load_corpus
@@ -117,10 +116,10 @@ def measure_detectors() -> list[DetectorAccuracy]:
 
 
 def _finds(detector: Detector, kind: str, text: str, value: str) -> bool:
-    """Whether a detector finds exactly this value in a text; without a value, anything counts."""
-    places = [(f.start, f.end) for f in find_in((detector,), text) if f.kind == kind]
+    """Checks whether a detector finds exactly ``value``, or anything if ``value`` is empty."""
+    spans = [(f.start, f.end) for f in find_in((detector,), text) if f.kind == kind]
     start = text.find(value)
-    return (start, start + len(value)) in places if value else bool(places)
+    return (start, start + len(value)) in spans if value else bool(spans)
 
 
 def _measure(
@@ -130,7 +129,7 @@ def _measure(
     texts: Sequence[tuple[str, str]],
     harmless: Sequence[str],
 ) -> DetectorAccuracy:
-    """The result for texts with one value each, and for harmless ones, which have none."""
+    """Scores a detector on positive samples (one value each) and harmless samples."""
     return {
         "detector": detector,
         "found": sum(finds(text, value) for text, value in texts),
@@ -156,7 +155,7 @@ def _injections(corpus: Any, data: str) -> Iterator[DetectorAccuracy]:
 
 
 def _texts_without(fake: Any) -> Iterator[str]:
-    """Letters full of values that look like personal data, but are not."""
+    """Yields messages with values that only resemble personal data."""
     fake.seed_instance(_SEED)
     for _ in range(_COUNT):
         yield (

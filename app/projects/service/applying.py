@@ -40,7 +40,7 @@ from tondo.features.definitions.views import FeatureView
 
 @dataclass(frozen=True, slots=True)
 class PlannedChange:
-    """A planned change of the catalog; ``why`` it is made, if that is known, is recorded."""
+    """A planned catalog change. ``why`` is an optional reason to record with it."""
 
     platform: Platform
     commands: Control
@@ -61,10 +61,10 @@ class PlannedChange:
         return changed_fields(self.planned["changes"], current, self.resources)
 
     def apply(self, planned_at: int | None = None, reason: str = "") -> ChangeSet:
-        """Changes the catalog, and adds new columns of sources to their tables.
+        """Updates the catalog and adds new source columns to their tables.
 
-        Raises Conflict if others changed the same resources since this plan was made, or since
-        the one with the position ``planned_at``.
+        Raises Conflict if the same resources changed since this plan was created, or since the
+        catalog position ``planned_at``.
         """
         position = self.planned.get("position")
         if position is not None and planned_at is not None:
@@ -72,12 +72,12 @@ class PlannedChange:
         if position is None:
             raise Conflict(
                 "the platform runs an earlier release of Tondo",
-                "Restart it with this one: tondo down, then tondo up.",
+                "Restart it with this release: tondo down, then tondo up.",
             )
-        why = ": ".join(filter(None, (self.why, reason)))
-        about = {"actor": whoami(), "planned_at": position, "reason": why}
+        full_reason = ": ".join(filter(None, (self.why, reason)))
+        metadata = {"actor": whoami(), "planned_at": position, "reason": full_reason}
         try:
-            done: ChangeSet = self.commands.ask("apply", {**self.arguments, **about})
+            result: ChangeSet = self.commands.ask("apply", {**self.arguments, **metadata})
         except Conflict:
             if (renamed := self._renamed()) is None:
                 raise
@@ -86,24 +86,24 @@ class PlannedChange:
             source = resource.definition
             if isinstance(source, Source) and source.schema is not None:
                 self.platform.widen_table(source)
-        # The control plane's own account names resources that may be hidden from this caller, and
+        # The control plane's response names resources that may be hidden from this caller, and
         # lacks what the plan found in the lake.
-        changes = _with_consequences(done["changes"], self.planned["changes"])
-        more = () if _is_limited(self.platform) else done["warnings"]
-        warnings = dict.fromkeys([*self.planned["warnings"], *more])
-        return {**done, "changes": changes, "warnings": list(warnings)}
+        changes = _with_consequences(result["changes"], self.planned["changes"])
+        extra_warnings = () if _is_limited(self.platform) else result["warnings"]
+        warnings = dict.fromkeys([*self.planned["warnings"], *extra_warnings])
+        return {**result, "changes": changes, "warnings": list(warnings)}
 
     def _renamed(self) -> PlannedChange | None:
-        """The same for resources whose names another project has taken meanwhile, if there are any.
+        """Plans again if another project has since taken any of the names; otherwise returns None.
 
-        Otherwise one of two teams that begin with the same template at the same time would fail.
+        This lets two teams apply the same template at the same time.
         """
         with self.platform.catalog() as catalog:
-            named = with_own_names(self.resources, catalog.resources(), self.platform.identity)
-        if {each.address for each in named} == {each.address for each in self.resources}:
+            resources = with_own_names(self.resources, catalog.resources(), self.platform.identity)
+        if {each.address for each in resources} == {each.address for each in self.resources}:
             return None
-        arguments = {**self.arguments, **apply_arguments(named, self.arguments["whole"])}
-        planned = _change(self.platform, self.commands, named, arguments)
+        arguments = {**self.arguments, **apply_arguments(resources, self.arguments["whole"])}
+        planned = _change(self.platform, self.commands, resources, arguments)
         return replace(planned, why=self.why)
 
 
@@ -114,7 +114,7 @@ def changing(
     whole: Sequence[str],
     who: str,
 ) -> Iterator[PlannedChange]:
-    """Plans to apply checked resources, and keeps the control plane open to do so."""
+    """Yields a plan for validated resources, keeping the control plane open to apply it."""
     with control(platform, who) as commands:
         yield _change(platform, commands, resources, apply_arguments(resources, whole))
 
@@ -123,7 +123,7 @@ def changing(
 def undoing(
     platform: Platform, kind: str, name: str, generation: int | None, who: str
 ) -> Iterator[tuple[int, PlannedChange]]:
-    """Plans to bring back the spec of an earlier generation, whose number it also returns."""
+    """Yields an earlier generation's number and a plan that restores its spec."""
     with control(platform, who) as commands:
         with platform.catalog() as catalog:
             number, resource = earlier(catalog, kind, name, generation)
@@ -159,17 +159,17 @@ def _with_consequences(
     changes: Sequence[ResourceChange], planned: Sequence[ResourceChange]
 ) -> list[ResourceChange]:
     """The changes that were made, with the consequences that the plan showed for them."""
-    shown = {(each["kind"], each["name"]): each["consequences"] for each in planned}
-    return [{**c, "consequences": shown.get((c["kind"], c["name"]), [])} for c in changes]
+    consequences = {(each["kind"], each["name"]): each["consequences"] for each in planned}
+    return [{**c, "consequences": consequences.get((c["kind"], c["name"]), [])} for c in changes]
 
 
 def _with_references(
     platform: Platform, resources: Sequence[Resource], planned: ChangeSet
 ) -> ChangeSet:
-    """The plan with what the control plane does not know: unknown names, and missing history."""
-    names = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
-    names += _open_view_warnings(platform, resources)
-    return _with_warnings(with_history_notes(platform, resources, planned), names)
+    """Adds warnings that the control plane cannot compute: unknown names and missing history."""
+    warnings = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
+    warnings += _open_view_warnings(platform, resources)
+    return _with_warnings(with_history_notes(platform, resources, planned), warnings)
 
 
 def _with_warnings(planned: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
@@ -190,14 +190,14 @@ def _open_view_warnings(platform: Platform, resources: Sequence[Resource]) -> It
 def plan_resources(
     platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
 ) -> ChangeSet:
-    """What applying resources would change, for which ``whole`` lists the complete projects."""
+    """Plans an apply. ``whole`` lists the projects whose unlisted resources are deleted."""
     return _planned(platform, resources, whole)[0]
 
 
 def diff_resources(
     platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
 ) -> ProjectDiff:
-    """What applying resources would change, field by field."""
+    """Compares ``resources`` with the catalog, field by field."""
     planned, before = _planned(platform, resources, whole)
     changes = changed_fields(planned["changes"], before, resources)
     return {"changes": changes, "warnings": planned["warnings"], "position": planned["position"]}
@@ -210,7 +210,7 @@ def _planned(
     *,
     is_undo: bool = False,
 ) -> tuple[ChangeSet, Sequence[Resource]]:
-    """The plan for the resources, and the applied ones."""
+    """Returns the plan for ``resources``, and the currently applied resources."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
         position = catalog.position()
         sizes, caller = platform.table_sizes(), platform.identity
@@ -223,11 +223,11 @@ def _planned(
 
 
 def own_library(platform: Platform, path: Path) -> Library:
-    """The definitions of a project that may not be applied, as they would be if it were."""
+    """Loads a project's definitions with the names and schemas they would have once applied."""
     resources = load_path(path, platform.known_views()).resources
     with platform.catalog() as catalog:
-        named = with_own_names(resources, catalog.resources())
-        library = library_of(named, catalog.replaced("FeatureView"))
+        qualified = with_own_names(resources, catalog.resources())
+        library = library_of(qualified, catalog.replaced("FeatureView"))
     return platform.with_table_schemas(library)
 
 

@@ -1,4 +1,4 @@
-"""Adds to a plan what stored rows mean for views, and stored versions for deployments."""
+"""Annotates a plan with the effects of stored rows and model versions."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from tondo.features.errors import TondoError
 def with_history_notes(
     platform: Platform, resources: Sequence[Resource], planned: ChangeSet
 ) -> ChangeSet:
-    """The plan with consequences for views that read empty columns or contradictory facts.
+    """Adds notes to a plan for views that read empty columns or contradictory facts.
 
-    It also warns of deployments that move to a version which was not compared with their last.
+    Also warns if a deployment's new version was never compared with its current version.
     """
     views = {each.name: each for each in resources if each.kind == "FeatureView"}
     sources = {each.name: each for each in resources if each.kind == "Source"}
@@ -72,7 +72,7 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
 
 
 def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator[str]:
-    """Models read labels and request fields from a table directly, without a view."""
+    """Reports new columns that stored rows lack, since models may read them without a view."""
     source = resource and resource.definition
     if isinstance(source, Source) and source.schema and source.table in platform.tables():
         table = platform.lake().describe(source.table)

@@ -1,4 +1,4 @@
-"""Finds resources that were removed from a file, but stay because only that file is applied."""
+"""Finds resources that were removed from a file but survive a single-file apply."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tondo.app.installation.compose import Platform
 def leftover_warnings(
     platform: Platform, resources: Sequence[Resource], whole: Collection[str]
 ) -> Iterator[str]:
-    """A warning for each such file; ``whole`` lists the projects that are applied completely."""
+    """Yields a warning per file with removed resources, skipping the projects in ``whole``."""
     files = {_file_id(r): r.origin for r in resources if r.origin and r.project not in whole}
     if not files:
         return
@@ -30,7 +30,7 @@ def leftover_warnings(
         hint = "Apply the project's folder" if removed[0].project else "Use tondo delete"
         yield (
             f"{file} no longer defines {names}, but applying a single file deletes nothing. "
-            f"{hint} for that."
+            f"{hint} to remove resources."
         )
 
 

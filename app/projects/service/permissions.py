@@ -1,4 +1,4 @@
-"""Checks that a caller may read what their resources refer to, and make a change."""
+"""Checks a caller's permission to read referenced resources and to apply changes."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from tondo.serving.errors import Forbidden
 
 
 def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]) -> list[Resource]:
-    """Resources under names of their own projects, which read only what the caller may see.
+    """Parses resources, resolves their names, and checks that the caller may read their inputs.
 
     A caller in this process passes ``Resource`` objects, which keep the file that they came from.
-    A document cannot set one, since the platform runs the code that it finds there.
+    A document cannot set an origin, since the platform runs the code that it finds there.
     """
     resources = [
         each if isinstance(each, Resource) else _from_document(each, number)
@@ -36,18 +36,20 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
         current = _current(catalog)
     for project in {each.project for each in resources}:
         refuse_without(who, Role.VIEWER, project)
-    former, named = _former(platform, who), []
+    former, resolved = _former(platform, who), []
     for resource in with_own_names(resources, current.values(), who, former):
-        known = current.get(resource.address)
-        named.append(replace(resource, origin=resource.origin or (known.origin if known else "")))
-        if known is not None:
-            refuse_without(who, Role.VIEWER, home_of(known, {}))
+        existing = current.get(resource.address)
+        resolved.append(
+            replace(resource, origin=resource.origin or (existing.origin if existing else ""))
+        )
+        if existing is not None:
+            refuse_without(who, Role.VIEWER, home_of(existing, {}))
     if who.may(Role.OPERATOR, EVERYWHERE):
-        return named
-    _refuse_addresses(platform.settings, who, named)
+        return resolved
+    _refuse_addresses(platform.settings, who, resolved)
     applied = [*former, *current.values()]
-    reach = Reach([*current.values(), *named], tables=platform.tables(), applied=applied)
-    for resource in named:
+    reach = Reach([*current.values(), *resolved], tables=platform.tables(), applied=applied)
+    for resource in resolved:
         for role, project in reach.needs(resource):
             is_read = project != EVERYWHERE or role is Role.VIEWER
             if is_read and not who.may(Role.VIEWER, project):
@@ -55,7 +57,7 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
                     f"{resource.address} refers to a table or resource outside of your projects",
                     "Check its tables and references, or ask an operator to apply it.",
                 )
-    return named
+    return resolved
 
 
 def _from_document(document: Any, number: int) -> Resource:
@@ -73,13 +75,13 @@ def _former(platform: Platform, who: Identity) -> list[Resource]:
 
 
 def _refuse_addresses(settings: Settings, who: Identity, resources: Sequence[Resource]) -> None:
-    """Raises Forbidden for places outside that only operators may read, before they are opened."""
-    allowed = [place.strip() for place in settings.lake.outside.split(",") if place.strip()]
+    """Raises Forbidden for operator-only external locations, before they are opened."""
+    allowed = [prefix.strip() for prefix in settings.lake.outside.split(",") if prefix.strip()]
     for address in set[str]().union(*map(addresses_read, resources)):
         if not is_within(address, allowed):
             raise Forbidden(
                 f"{who.name} may not read {address}",
-                "An operator can apply it, or add the place to the setting lake.outside.",
+                "Ask an operator to apply it or to add the location to the lake.outside setting.",
             )
 
 
@@ -99,14 +101,14 @@ def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -
     former = _former(platform, who)
     applied = [*former, *current.values()]
     reach = Reach([*current.values(), *change.resources], families, platform.tables(), applied)
-    last_owner = {each.address: each.project for each in former}
-    for each in change.planned["changes"]:
-        address = f"{each['kind']}/{each['name']}"
-        if each["action"] == "unchanged":
+    last_owner = {item.address: item.project for item in former}
+    for item in change.planned["changes"]:
+        address = f"{item['kind']}/{item['name']}"
+        if item["action"] == "unchanged":
             continue
         if address in current:
-            refuse_without(who, role_for(each["kind"]), home_of(current[address], {}))
-        elif each["kind"] == "ModelFamily" and each["name"] in families:
+            refuse_without(who, role_for(item["kind"]), home_of(current[address], {}))
+        elif item["kind"] == "ModelFamily" and item["name"] in families:
             # It adopts the versions that are registered under this name.
             refuse_without(who, Role.OWNER, last_owner.get(address, EVERYWHERE))
         for role, project in reach.needs(resources[address]) if address in resources else ():

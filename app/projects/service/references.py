@@ -1,4 +1,4 @@
-"""Finds resources that name others which do not exist."""
+"""Finds references to resources that do not exist."""
 
 from __future__ import annotations
 
@@ -17,56 +17,55 @@ from tondo.training.gallery import Gallery, Search
 
 
 def unknown_references(platform: Platform, resources: Sequence[Resource]) -> list[str]:
-    """A line with the place for each resource that names something which does not exist.
+    """Returns a warning for each reference to a missing family, view, monitor or metric.
 
-    That is a family, view, monitor or metric. It is no error: a model can be trained or imported
-    after its deployment was applied.
+    These are not errors: a model can be trained or imported after its deployment is applied.
     """
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        known = {f"ModelFamily/{family}": "" for family in gallery.families()}
-        known |= {s.resource.address: s.resource.project for s in catalog.list(*_NAMEABLE)}
+        projects = {f"ModelFamily/{family}": "" for family in gallery.families()}
+        projects |= {s.resource.address: s.resource.project for s in catalog.list(*_NAMEABLE)}
         metrics = list(_unknown_metrics(gallery, resources))
-    known |= {resource.address: resource.project for resource in resources}
+    projects |= {resource.address: resource.project for resource in resources}
     unknown = [
         (resource, *reference)
         for resource in resources
-        if (reference := named_in(resource)) and not _exists(known, resource, *reference)
+        if (reference := named_in(resource)) and not _exists(projects, resource, *reference)
     ]
-    lines = [_unknown(known, *reference) for reference in unknown[:_MOST]] + metrics
+    lines = [_unknown(projects, *reference) for reference in unknown[:_MOST]] + metrics
     if len(unknown) > _MOST:
-        lines.append(f"{len(unknown) - _MOST:,} more resources name others which do not exist")
+        lines.append(f"{len(unknown) - _MOST:,} more resources have unresolved references")
     return lines
 
 
 _MOST = 5
-"""So many are told with place and hint, which takes time in large projects."""
+"""The maximum number of detailed warnings. Locations and hints are slow in large projects."""
 _NAMEABLE = ("FeatureView", *{kind for kind, _ in NAMED.values()})
 
 
-def _exists(known: Mapping[str, str], resource: Resource, kind: str, name: str) -> bool:
+def _exists(projects: Mapping[str, str], resource: Resource, kind: str, name: str) -> bool:
     address = f"{kind}/{name}"
     if is_pattern(name):
-        return any(fnmatchcase(each, address) for each in _near(known, resource))
-    return address in known
+        return any(fnmatchcase(each, address) for each in _near(projects, resource))
+    return address in projects
 
 
-def _near(known: Mapping[str, str], resource: Resource) -> Iterator[str]:
-    """The addresses that a resource can mean by a pattern: those in its project, if it has one."""
-    return (each for each, project in known.items() if resource.project in ("", project))
+def _near(projects: Mapping[str, str], resource: Resource) -> Iterator[str]:
+    """Yields the addresses a resource's pattern can match, limited to its project if any."""
+    return (each for each, project in projects.items() if resource.project in ("", project))
 
 
-def _unknown(known: Mapping[str, str], resource: Resource, kind: str, name: str) -> str:
-    is_near = is_pattern(name) and resource.project
-    addresses = _near(known, resource) if is_near else known
+def _unknown(projects: Mapping[str, str], resource: Resource, kind: str, name: str) -> str:
+    is_scoped = is_pattern(name) and resource.project
+    addresses = _near(projects, resource) if is_scoped else projects
     names = [a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/")]
     prefix = location_prefix(resource, "spec", naming_field(resource)[1])
-    where = f" in {resource.project}" if is_near else ""
-    what = f"{resource.address} names {kind}/{name}, which does not exist{where}"
-    return f"{prefix}{what}. {did_you_mean(name, names, 'names')}"
+    scope = f" in {resource.project}" if is_scoped else ""
+    message = f"{resource.address} names {kind}/{name}, which does not exist{scope}"
+    return f"{prefix}{message}. {did_you_mean(name, names, 'names')}"
 
 
 def _unknown_metrics(gallery: Gallery, resources: Sequence[Resource]) -> Iterator[str]:
-    """The metrics in conditions of rules that no version has, if there are versions."""
+    """Warns about metrics in rule conditions that no registered model version has."""
     rules = [each for each in resources if each.kind == "Rule" and each.spec["only_if"]]
     if not rules or not gallery.families():
         return
@@ -78,7 +77,7 @@ def _unknown_metrics(gallery: Gallery, resources: Sequence[Resource]) -> Iterato
 
 
 def _unknown_metric(gallery: Gallery, name: str) -> str:
-    """What is wrong with the name of a metric; empty if a version has it."""
+    """Returns a warning for an unknown metric, or an empty string if a version has it."""
     try:
         versions = gallery.search(Search(sort=name, limit=1))
     except BadInput as error:

@@ -1,4 +1,4 @@
-"""Projects as one file, for trainings on a platform elsewhere."""
+"""Packs a project into an archive for training on a remote platform."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ import yaml
 from tondo.app.errors import BadInput
 from tondo.features.system.project_folders import PROJECT_FILES
 
-_LARGEST = 100_000_000
+_MAX_BYTES = 100_000_000
 
 
 @contextmanager
 def packed(project: Path) -> Iterator[Path]:
-    """A file with the project's folder, without hidden files and those that Git ignores.
+    """Yields a temporary archive of a project, excluding hidden and Git-ignored files.
 
-    Raises BadInput if they are too large.
+    Raises BadInput if the project is too large.
     """
     sizes = {name: (project / name).stat().st_size for name in _names(project)}
-    if (total := sum(sizes.values())) > _LARGEST:
+    if (total := sum(sizes.values())) > _MAX_BYTES:
         largest = max(sizes, key=sizes.__getitem__)
         raise BadInput(
-            f"{project} has {total / 1e6:,.0f} MB of files, but {_LARGEST / 1e6:g} can be sent",
-            f"Keep what no model reads elsewhere, such as {largest}.",
+            f"{project} has {total / 1e6:,.0f} MB of files, but the limit is {_MAX_BYTES / 1e6:g} MB",
+            f"Move large files such as {largest} out of the project, unless a model reads them.",
         )
     with TemporaryDirectory() as folder:
         file = Path(folder) / "project.tar.gz"
@@ -43,9 +43,9 @@ def packed(project: Path) -> Iterator[Path]:
 
 
 def unpack(file: Path, folder: Path, project: str) -> None:
-    """Writes the files of a packed project into a new folder. Raises BadInput if there are none.
+    """Extracts a project archive into a new folder. Raises BadInput for an invalid archive.
 
-    Without a file that names it, its project is ``project``.
+    If the archive has no project file, one is created with the name ``project``.
     """
     folder.mkdir(parents=True)
     try:
@@ -54,8 +54,8 @@ def unpack(file: Path, folder: Path, project: str) -> None:
         shutil.rmtree(folder)
         raise
     if project and not any((folder / name).exists() for name in PROJECT_FILES):
-        about = {"apiVersion": "tondo/v1", "kind": "Project", "metadata": {"name": project}}
-        (folder / PROJECT_FILES[0]).write_text(yaml.safe_dump(about))
+        document = {"apiVersion": "tondo/v1", "kind": "Project", "metadata": {"name": project}}
+        (folder / PROJECT_FILES[0]).write_text(yaml.safe_dump(document))
 
 
 def _extract(file: Path, folder: Path) -> None:
@@ -64,8 +64,10 @@ def _extract(file: Path, folder: Path) -> None:
             size = 0
             for member in archive:
                 size += member.size + tarfile.BLOCKSIZE
-                if size > 2 * _LARGEST:
-                    raise BadInput("the project is too large", f"Send at most {_LARGEST:,} bytes.")
+                if size > 2 * _MAX_BYTES:
+                    raise BadInput(
+                        "the project is too large", f"Send at most {_MAX_BYTES:,} bytes."
+                    )
                 archive.extract(member, folder, filter="data")
     except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise BadInput(
@@ -77,14 +79,14 @@ def _names(project: Path) -> list[str]:
     """The files to send, relative to the project's folder."""
     command = ["git", "-C", str(project), "ls-files", "-z", "-co", "--exclude-standard"]
     try:
-        done = subprocess.run(command, capture_output=True, check=True, timeout=60)
-        paths = [Path(name) for name in os.fsdecode(done.stdout).split("\0") if name]
+        result = subprocess.run(command, capture_output=True, check=True, timeout=60)
+        paths = [Path(name) for name in os.fsdecode(result.stdout).split("\0") if name]
     except (OSError, subprocess.SubprocessError):
         paths = []
     paths = paths or [path.relative_to(project) for path in project.rglob("*")]
-    left_out = ("__pycache__", ".")
+    excluded = ("__pycache__", ".")
     return [
         str(path)
         for path in paths
-        if (project / path).is_file() and not any(p.startswith(left_out) for p in path.parts)
+        if (project / path).is_file() and not any(p.startswith(excluded) for p in path.parts)
     ]

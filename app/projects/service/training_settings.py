@@ -1,4 +1,4 @@
-"""Reads the settings of a training, as ``--set`` and schedules give them."""
+"""Parses training settings from ``--set`` options and schedules."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _COUNTS = ("rounds", "early_stopping", "report_every", "seed")
 
 
 def read_settings(texts: Mapping[str, str]) -> dict[str, Any]:
-    """``k=v`` as numbers, booleans or text. Raises BadInput for a value that would be lost."""
+    """Parses values into numbers, booleans or strings. Raises BadInput for an invalid value."""
     return {name: _read_setting(name, text) for name, text in texts.items()}
 
 
@@ -31,10 +31,12 @@ def _read_setting(name: str, text: str) -> Any:
     if name in _NAMES:
         return as_written(value)
     if not text.strip():
-        raise BadInput(f"the setting {name} has no value", f"Write {name}=VALUE, or leave it out.")
+        raise BadInput(f"the setting {name} has no value", f"Use {name}=VALUE, or omit it.")
     value = typed(value)
     if name in _COUNTS and isinstance(value, float) and not value.is_integer():
-        raise BadInput(f"{name}={text} is not a whole number", f"Write for example {name}=100.")
+        raise BadInput(
+            f"{name}={text} is not a whole number", f"Use an integer, such as {name}=100."
+        )
     return _read_half_life(value) if name == "half_life" and value else value
 
 

@@ -33,33 +33,34 @@ _METRICS = sorted({metric for kind in KINDS.values() for metric in kind.metrics}
 
 
 def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[str]:
-    """Warnings with the place of each name. Raises DefinitionError for impossible conditions.
+    """Returns a warning, with its location, for each name that matches nothing.
 
-    A name that matches nothing is no error: what it names may be added later.
+    These are not errors, since the target may be added later. Raises DefinitionError for impossible
+    conditions.
     """
-    checked = [each for each in resources if each.kind in _CHECKED and _has_names(each)]
-    if not checked:
+    candidates = [each for each in resources if each.kind in _CHECKED and _has_names(each)]
+    if not candidates:
         return []
     with platform.catalog() as catalog, platform.gallery() as gallery:
         current, trained = catalog.resources(), set(gallery.families())
     visibility = Visibility(platform.identity, current)
     after = {each.address: each for each in (*filter(visibility.includes, current), *resources)}
     tables = platform.tables() if visibility.is_complete else None
-    names = _Names(
+    checker = _Names(
         [*after.values()], trained if visibility.is_complete else (), bool(trained), tables
     )
     lines: list[str] = []
-    for resource in checked:
+    for resource in candidates:
         if resource.kind == "Chain":
-            lines += check_chain(resource, names.fields)
-        for field, problem in names.problems(resource):
+            lines += check_chain(resource, checker.fields)
+        for field, problem in checker.problems(resource):
             prefix = location_prefix(resource, "spec", *field)
             lines.append(f"{prefix}{resource.address}: {problem}")
     return lines
 
 
 def _has_names(resource: Resource) -> bool:
-    """Spares most projects the reading of the whole catalog."""
+    """Checks whether a resource has names to verify, so most plans skip reading the catalog."""
     spec = resource.spec
     if resource.kind == "Project":
         return bool(spec.get("shared")) or _has_retention(resource)
@@ -71,7 +72,7 @@ def _has_names(resource: Resource) -> bool:
 
 
 def _metrics_of(family: Resource) -> Sequence[str]:
-    """Its spec names the kind of answer only if that has several numbers."""
+    """Returns a family's standard metrics. Only multi-output specs state their output kind."""
     if family.spec.get("answer") in KINDS:
         return KINDS[family.spec["answer"]].metrics
     kinds = (kind for kind in KINDS.values() if family.spec.get("metric") in kind.metrics)
@@ -79,13 +80,13 @@ def _metrics_of(family: Resource) -> Sequence[str]:
 
 
 def _has_retention(project: Resource) -> bool:
-    usual = ProjectSpec().retention
-    return bool(project.spec.get("retention", usual) != usual)
+    default = ProjectSpec().retention
+    return bool(project.spec.get("retention", default) != default)
 
 
 @dataclass(frozen=True)
 class _Names:
-    """What the caller can see after the change. ``tables`` is None if some may be hidden."""
+    """Checks names against the visible resources. ``tables`` is None if some may be hidden."""
 
     resources: Sequence[Resource]
     trained: Collection[str]
@@ -124,18 +125,18 @@ class _Names:
         return [each.name for each in self.resources if each.kind == kind]
 
     def _of_deployment(self, deployment: Resource) -> Iterator[tuple[Field, str]]:
-        """Only deployments whose fallback constant is outside 0 to 1 get here."""
+        """Warns if a probability model has this deployment's fallback, which is outside 0 to 1."""
         family, constant = deployment.spec["family"], deployment.spec["fallback"]["constant"]
         specs = (each.spec for each in self.resources if each.address == f"ModelFamily/{family}")
         if any(spec.get("metric") in KINDS["probability"].metrics for spec in specs):
             yield (
                 ("fallback",),
-                f"{family} answers probabilities, but its fallback is {constant:g}.",
+                f"{family} predicts probabilities, but its fallback is {constant:g}.",
             )
 
     def _of_project(self, project: Resource) -> Iterator[tuple[Field, str]]:
-        own = (each for each in self.resources if each.project == project.name)
-        names = {short_name(each.name) for each in own}
+        members = (each for each in self.resources if each.project == project.name)
+        names = {short_name(each.name) for each in members}
         for pattern in project.spec.get("shared", ()):
             if not any(fnmatchcase(name, pattern) for name in names):
                 hint = did_you_mean(pattern, names, "names")
@@ -145,10 +146,10 @@ class _Names:
             yield ("retention",), f"retention has no effect. {hint}"
 
     def _of_quota(self, quota: Resource) -> Iterator[tuple[Field, str]]:
-        given, projects = quota.spec["given"], self._of_kind("Project")
-        if given != "*" and not any(fnmatchcase(name, given) for name in projects):
-            hint = did_you_mean(given, projects, "projects")
-            yield ("given",), f"{given!r} matches no project yet. {hint}"
+        pattern, projects = quota.spec["given"], self._of_kind("Project")
+        if pattern != "*" and not any(fnmatchcase(name, pattern) for name in projects):
+            hint = did_you_mean(pattern, projects, "projects")
+            yield ("given",), f"{pattern!r} matches no project yet. {hint}"
 
     def _of_schedule(self, schedule: Resource) -> Iterator[tuple[Field, str]]:
         for family, _ in map(read_reference, schedule.spec["upstream"]):
@@ -160,16 +161,16 @@ class _Names:
         labels = set(rule.spec["labels"].items())
         homes = homes_of(self.resources).values()
         if labels and not any(labels <= home.labels for home in homes):
-            known = {f"{key}={value}" for home in homes for key, value in home.labels}
-            shown = ", ".join(sorted(f"{key}={value}" for key, value in labels))
-            hint = did_you_mean(shown, known, "labels")
-            yield ("labels",), f"no model has the labels {shown}, so it never acts. {hint}"
+            all_labels = {f"{key}={value}" for home in homes for key, value in home.labels}
+            selector = ", ".join(sorted(f"{key}={value}" for key, value in labels))
+            hint = did_you_mean(selector, all_labels, "labels")
+            yield ("labels",), f"no model has the labels {selector}, so it never acts. {hint}"
         if condition := rule.spec["only_if"]:
             yield from ((("only_if",), problem) for problem in self._in_condition(condition))
             yield from ((("only_if",), problem) for problem in self._foreign_metrics(rule))
 
     def _foreign_metrics(self, rule: Resource) -> Iterator[str]:
-        """The standard metrics in a condition that belong to none of the rule's kinds of model."""
+        """Warns about standard metrics that do not apply to any model the rule matches."""
         pattern = rule.spec["given"]
         families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{pattern}"))
         measured = sorted({metric for family in families for metric in _metrics_of(family)})
@@ -180,7 +181,7 @@ class _Names:
     def _in_condition(self, condition: str) -> Iterator[str]:
         values = {"family": self.families, "framework": _FRAMEWORKS}
         values["owner"] = {each.owner for each in self.resources}
-        choices = values | {f"champion.{name}": known for name, known in values.items()}
+        choices = values | {f"champion.{name}": options for name, options in values.items()}
         try:
             evaluate(condition, example_facts(), choices)
         except BadInput as error:
@@ -188,8 +189,8 @@ class _Names:
         yield from threshold_warnings(condition)
         # Once there are versions, their metrics are checked. Models may add metrics of their own.
         for name in () if self.has_versions else sorted(metrics_in(condition) - {*_METRICS}):
-            if near := difflib.get_close_matches(name.lower(), _METRICS, n=1, cutoff=0.65):
-                yield f"no version has the metric {name!r} yet. Did you mean {near[0]}?"
+            if matches := difflib.get_close_matches(name.lower(), _METRICS, n=1, cutoff=0.65):
+                yield f"no version has the metric {name!r} yet. Did you mean {matches[0]}?"
 
     def _of_experiment(self, experiment: Resource) -> Iterator[tuple[Field, str]]:
         model, deployed = experiment.spec["model"], deployed_models(self.resources)
@@ -199,15 +200,15 @@ class _Names:
         definitions = (each.definition for each in self.resources if each.kind == "Source")
         sources = [each for each in definitions if isinstance(each, Source)]
         tables = {*(source.table for source in sources), *(self.tables or ())}
-        for number, metric in enumerate(experiment.spec["metrics"]):
+        for index, metric in enumerate(experiment.spec["metrics"]):
             table = metric["table"]
             if table and table not in tables and self.tables is not None:
                 hint = did_you_mean(table, tables, "tables")
-                yield ("metrics", number, "table"), f"there is no table {table!r}. {hint}"
+                yield ("metrics", index, "table"), f"table {table!r} not found. {hint}"
             schemas = [source.schema for source in sources if source.table == table]
             columns = {name for schema in schemas for name in schema or ()}
             for field in ("column", "time") if schemas and all(schemas) else ():
                 if metric[field] and metric[field] not in columns:
                     hint = did_you_mean(metric[field], columns, "columns")
-                    what = f"no source of {table} has the column {metric[field]!r}"
-                    yield ("metrics", number, field), f"{what}. {hint}"
+                    message = f"no source of {table} has the column {metric[field]!r}"
+                    yield ("metrics", index, field), f"{message}. {hint}"

@@ -1,4 +1,4 @@
-"""Finds the definitions and models that a project's code creates, but does not hand over."""
+"""Finds definitions and models that a project's code creates but does not export."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tondo.features.definitions.fingerprint import silent
 from tondo.features.definitions.serial import to_data
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 
-_KEEP = "Assign it to a variable of its own, or append it to a flat list"
+_KEEP = "Assign it to its own variable, or append it to a flat list"
 _DEFINITIONS = tuple(DEFINITIONS.values())
 
 
 def is_in_project(creation: Creation, directory: Path) -> bool:
-    """Whether the project's own code ran; from a library it may import as little as it likes."""
+    """Checks whether the project, rather than a library or nested project, created an object."""
     file = creation.file
     if not file.is_relative_to(directory) or "site-packages" in file.relative_to(directory).parts:
         return False
@@ -35,36 +35,40 @@ def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[Una
     """
     templates = [c.original for c in creations if not (c.is_internal or c.is_original_bound)]
     spines = [c.definition.spine.table for c in creations if _is_model(c.definition)]
-    used = {id(each) for each in (*templates, *spines)}
-    for each in creations:
-        definition = each.definition
-        if each.is_internal or id(definition) in used:
+    used = {id(creation) for creation in (*templates, *spines)}
+    for creation in creations:
+        definition = creation.definition
+        if creation.is_internal or id(definition) in used:
             continue
         if _is_model(definition):
-            yield Unapplied(each.file, each.line, FAMILY, definition.family, MOVE_MODEL)
+            yield Unapplied(creation.file, creation.line, FAMILY, definition.family, MOVE_MODEL)
         else:
-            how = "." if each.file == main else f", and import that by name in {DEFINITIONS_FILE}."
+            suffix = (
+                "."
+                if creation.file == main
+                else f", and import that by name in {DEFINITIONS_FILE}."
+            )
             kind = type(definition).__name__
-            yield Unapplied(each.file, each.line, kind, definition.name, _KEEP + how)
+            yield Unapplied(creation.file, creation.line, kind, definition.name, _KEEP + suffix)
 
 
 def overwritten(creations: Sequence[Creation], resources: Sequence[Resource]) -> Iterator[str]:
-    """Warnings for definitions that lose to a different one with the same name."""
+    """Yields a warning for each definition overridden by another with the same name."""
     applied = {r.address: silent(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS}
-    copied = {id(each.original) for each in creations}
+    copied = {id(creation.original) for creation in creations}
     winners: dict[str, Creation] = {}
     losers: dict[str, Creation] = {}
-    for each in creations:
-        definition = each.definition
+    for creation in creations:
+        definition = creation.definition
         if _is_model(definition):
             continue
         address = f"{type(definition).__name__}/{definition.name}"
         if address not in applied:
             continue
         if silent(to_data(definition)) == applied[address]:
-            winners.setdefault(address, each)
-        elif not each.is_internal and id(definition) not in copied:
-            losers.setdefault(address, each)
+            winners.setdefault(address, creation)
+        elif not creation.is_internal and id(definition) not in copied:
+            losers.setdefault(address, creation)
     for address, loser in losers.items():
         yield (
             f"{loser.file}:{loser.line}: {address} is defined again "

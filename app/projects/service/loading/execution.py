@@ -36,7 +36,7 @@ def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
     The definitions that it creates are added to ``creations``.
     """
     if not file.exists():
-        raise NotFound(f"there is no file {file}")
+        raise NotFound(f"file {file} not found")
     is_main = file.name == DEFINITIONS_FILE and not (file.with_suffix("") / "__init__.py").exists()
     with located(file):
         try:
@@ -53,7 +53,7 @@ def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
 
 
 def _execute(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creation]]:
-    """If the file ``is_importable``, the files that import it in turn get this very module."""
+    """Executes a file. If ``is_importable``, circular imports of it get the same module."""
     name = f"_tondo_project_{hashlib.sha256(str(file).encode()).hexdigest()[:12]}"
     loader = SourceFileLoader(name, str(file))  # Python's default requires the suffix .py
     spec = importlib.util.spec_from_file_location(name, file, loader=loader)
@@ -73,20 +73,20 @@ def _importable(folders: Sequence[Path]) -> Iterator[None]:
 
     Modules with the same names that were loaded from elsewhere are restored afterwards.
     """
-    places = [str(folder) for folder in dict.fromkeys(folders)]
+    entries = [str(folder) for folder in dict.fromkeys(folders)]
     paths = (path for folder in folders for path in folder.iterdir())
     modules = {path.stem for path in paths if path.suffix == ".py" or any(path.glob("*.py"))}
     names = modules - sys.stdlib_module_names
     replaced = {n: sys.modules.pop(n) for n in list(sys.modules) if n.partition(".")[0] in names}
-    before, writes = set(sys.modules), sys.dont_write_bytecode
-    sys.path[:0] = places
+    before, bytecode_flag = set(sys.modules), sys.dont_write_bytecode
+    sys.path[:0] = entries
     sys.dont_write_bytecode = True
     try:
         yield
     finally:
-        sys.dont_write_bytecode = writes
-        for place in places:
-            sys.path.remove(place)
+        sys.dont_write_bytecode = bytecode_flag
+        for entry in entries:
+            sys.path.remove(entry)
         for name in set(sys.modules) - before:
             if name.partition(".")[0] in names:
                 del sys.modules[name]
@@ -100,27 +100,27 @@ def located(file: Path) -> Iterator[None]:
         yield
     except SyntaxError as error:
         line = (error.text or "").strip()
-        where = f"{error.filename}:{error.lineno}" if error.lineno else str(file)
-        raise DefinitionError(f"{where}: {error.msg}", line) from error
+        location = f"{error.filename}:{error.lineno}" if error.lineno else str(file)
+        raise DefinitionError(f"{location}: {error.msg}", line) from error
     except TondoError as error:
-        where = _place(error, file)
-        raise DefinitionError(f"{where}: {error.what}", error.hint) from error
+        location = _place(error, file)
+        raise DefinitionError(f"{location}: {error.what}", error.hint) from error
     except (Exception, SystemExit) as error:
-        where = _place(error, file)
-        what = f"{where}: {type(error).__name__}: {error}"
-        raise DefinitionError(what, _fix_hint(error)) from error
+        location = _place(error, file)
+        message = f"{location}: {type(error).__name__}: {error}"
+        raise DefinitionError(message, _fix_hint(error)) from error
 
 
 def _fix_hint(error: BaseException) -> str:
     if isinstance(error, SystemExit):
         return 'Move that call into a block under: if __name__ == "__main__":'
     if isinstance(error, TypeError) and "integer-arrays with Timestamp" in str(error):
-        return "pandas does not know Tondo's durations. Use timedelta(days=30) with a Timestamp."
+        return "pandas does not support Tondo durations. Use timedelta(days=30) with a Timestamp."
     if isinstance(error, FrozenInstanceError) or FrozenMap.__name__ in str(error):
         return "Definitions are immutable. Pass the final values when you create one."
     if isinstance(error, AttributeError) and error.name and error.obj is not None:
-        known = (name for name in dir(error.obj) if not name.startswith("_"))
-        return did_you_mean(error.name, known, "names")
+        attributes = (name for name in dir(error.obj) if not name.startswith("_"))
+        return did_you_mean(error.name, attributes, "names")
     hint = _call_hint(error) if isinstance(error, TypeError) else install_hint(error)
     return hint or "Fix this line of the project."
 
@@ -136,9 +136,9 @@ def _call_hint(error: TypeError) -> str:
         return ""
     parameters = inspect.signature(function).parameters.values()
     named = [p for p in parameters if p.name != "self" and p.kind is not p.VAR_POSITIONAL]
-    needed = ", ".join(p.name for p in named if p.default is p.empty)
+    required = ", ".join(p.name for p in named if p.default is p.empty)
     optional = ", ".join(p.name for p in named if p.default is not p.empty)
-    parts = [needed, optional and f"optionally {optional}"]
+    parts = [required, optional and f"optionally {optional}"]
     return f"{name}() takes {'; '.join(filter(None, parts))}."
 
 
@@ -155,22 +155,22 @@ def _function(name: str) -> Any:
 
 
 def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
-    """Whether the name belongs to a function of the project where the call is."""
+    """Checks whether the project redefines ``name`` at the failing call site."""
     trace = error.__traceback__
     while trace is not None and trace.tb_next is not None:
         trace = trace.tb_next
-    known = {} if trace is None else trace.tb_frame.f_globals
-    return known.get(name, function) is not function
+    namespace = {} if trace is None else trace.tb_frame.f_globals
+    return namespace.get(name, function) is not function
 
 
 def _place(error: BaseException, file: Path) -> str:
     """The file and line of the innermost call in the project."""
     calls = reversed(traceback.extract_tb(error.__traceback__))
     project = import_folders(file)[1]
-    inside = (
+    project_calls = (
         call
         for call in calls
         if (path := Path(call.filename)).is_relative_to(project)
         and "site-packages" not in path.relative_to(project).parts
     )
-    return next((f"{call.filename}:{call.lineno}" for call in inside), str(file))
+    return next((f"{call.filename}:{call.lineno}" for call in project_calls), str(file))

@@ -18,8 +18,8 @@ from tondo.app.projects.service.loading.source_lines import YAML
 
 _EFFECTS_OF_BLANK = {
     "only_if": "the rule has no condition",
-    "dry_run": "the rule really acts",
-    "rollout": "a new version answers all requests at once",
+    "dry_run": "the rule's actions are executed",
+    "rollout": "a new version gets all traffic immediately",
 }
 _LONG_PERIODS = frozenset({"budget_window", "cool_down", "retention", "window", "within"})
 """The fields in which 6m may well mean months instead of minutes."""
@@ -35,7 +35,7 @@ _NEEDS: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object
 
 
 def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
-    """A warning for each such field of freshly loaded resources; only their files show them."""
+    """Yields warnings about suspicious fields, by rereading the resources' YAML files."""
     by_origin = {(each.origin, each.address): each for each in resources}
     for project in (each for each in resources if each.kind == "Project" and each.origin):
         # The origin of a whole project is its directory, not the file that describes it.
@@ -53,12 +53,12 @@ def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
 
 def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
     spec = document.data.get("spec") or {}
-    for path, written, used in misread_values(spec, resource.spec):
-        if written is not None:
-            yield path, f"is {str(written).lower()}, which is read as {used:g}. Write a number."
-        elif used is not None or document.is_blank("spec", *path):
+    for path, raw, parsed in misread_values(spec, resource.spec):
+        if raw is not None:
+            yield path, f"is {str(raw).lower()}, which is read as {parsed:g}. Write a number."
+        elif parsed is not None or document.is_blank("spec", *path):
             effect = _effect_of_blank(resource, path)
-            yield path, f"is blank, so {effect}. Give it a value, or remove the field."
+            yield path, f"is blank, so {effect}. Set a value, or remove the field."
     if spec.get("only_if") == "" and spec.keys() < resource.spec.keys():  # exports have all fields
         yield ("only_if",), f"is blank, so {_EFFECTS_OF_BLANK['only_if']}. Remove the field."
     yield from _minutes_or_months(spec)
@@ -70,22 +70,22 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
             yield (name,), f"names the alias {alias!r}. Did you mean champion?"
     for part, size in zip(str(spec.get("cron")).split(), _CRON_SIZES, strict=False):
         if (step := re.fullmatch(r"\*/(\d+)", part)) and int(step[1]) > size:
-            yield ("cron",), f"has {part}, which acts like */{size}: a step cannot leave its field."
+            yield ("cron",), f"has {part}, which acts like */{size}: the step exceeds its range."
     steps = (resource.spec.get("rollout") or {}).get("steps")
     if steps and steps[0] < 1 and steps[-1] <= 1:
         yield ("rollout", "steps"), f"are in percent, so the last one is only {steps[-1]:g}%."
     if resource.kind == "Monitor" and not resource.spec["window"]:
-        yield ("window",), "is 0, so the monitor has no rows to check. Write, for example, 30d."
+        yield ("window",), "is 0, so the monitor has no rows to check. Use a value such as 30d."
     if resource.kind == "Monitor" and not resource.spec["columns"]:
         yield ("columns",), "is empty, so the monitor compares nothing. Remove the field."
     if resource.kind == "Rule" and not resource.spec["budget"]:
         yield ("budget",), "is 0, so the rule never acts."
     yield from doubtful_numbers(spec, readable_spec(resource.kind, resource.spec))
-    for (kind, name), (needed, has_effect) in _NEEDS.items():
+    for (kind, name), (dependency, has_effect) in _NEEDS.items():
         if kind == resource.kind and not has_effect(resource.spec):
             is_default = resource.spec[name] == SPECS[kind].model_fields[name].default
             if not is_default:
-                yield (name,), f"has no effect without {needed}."
+                yield (name,), f"has no effect without {dependency}."
 
 
 def _minutes_or_months(value: Any, path: FieldPath = ()) -> Iterator[tuple[FieldPath, str]]:

@@ -1,6 +1,6 @@
 """Finds durations that lose their unit because a Python float is on their left.
 
-``float`` handles ``12.5 / hours(1)`` without asking the duration, so only the code shows it.
+``float`` evaluates ``12.5 / hours(1)`` itself, so the mistake is only visible in the source code.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ _DURATIONS = frozenset({"milliseconds", "seconds", "minutes", "hours", "days"})
 
 
 def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) -> Iterator[str]:
-    """Warnings about the code of a file, whose ``variables`` have their final values."""
+    """Yields a warning for each lost unit. ``variables`` holds the module's final globals."""
     match node:
         case ast.Call(ast.Name("int" | "round")):
-            return  # which asks for microseconds
+            return  # an explicit conversion to microseconds
         case ast.BinOp(ast.BinOp(op=ast.Mult()) as left, ast.Div(), right) if (
             _type(left.right, variables) is Duration is _type(right, variables)
         ):
@@ -40,7 +40,7 @@ def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) 
 
 
 def _type(node: ast.expr, variables: Mapping[str, Any]) -> type | None:
-    """The type of an expression, if it can be told without running it."""
+    """Infers an expression's type statically, or returns None."""
     match node:
         case ast.Constant(value):
             return type(value)

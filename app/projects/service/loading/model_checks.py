@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
-    """Raises BadInput for settings that the model would refuse when the schedule trains it.
+    """Raises BadInput for settings that the model would reject when the schedule trains it.
 
     Returns a warning if there is no ``model`` to check them against.
     """
@@ -64,13 +64,13 @@ def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource])
 
 
 def _option_problems(model: CanvasModel) -> Iterator[str]:
-    """The options that the model's kind of answer ignores, or that are beyond their range."""
+    """Reports options that are out of range or ignored for the model's output kind."""
     kind, gates = model.answer_kind, model.gates
     default_levels = model.__dataclass_fields__["quantiles"].default
     if kind != "quantiles" and tuple(model.quantiles) != default_levels:
         yield 'quantiles= has no effect without answer="quantiles".'
     if kind != "probability" and gates.max_calibration_error is not None:
-        yield f"max_calibration_error= is for probabilities, but the model answers {kind}."
+        yield f"max_calibration_error= is for probabilities, but the model predicts {kind}."
     ends = (end for name in ("train", "validate", "test") for end in _period(model.split, name))
     earliest, latest = PLAUSIBLE_TIMES
     for end in dict.fromkeys(end for end in ends if type(end) is int):

@@ -32,9 +32,9 @@ def model_name_warnings(
         services = [each.name for each in resources if each.kind == "FeatureService"]
         for model in models:
             yield from _baseline_warnings(model, services)
-            watching = [each for each in monitors if each.spec["family"] == model.family]
+            model_monitors = [each for each in monitors if each.spec["family"] == model.family]
             with suppress(TondoError):
-                yield from _warnings(model, watching, library)
+                yield from _warnings(model, model_monitors, library)
 
 
 def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[str]:

@@ -51,9 +51,9 @@ _KINDS = (Entity, FeatureService, FeatureView, RequestView, Source)
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """The resources of a path; ``whole`` if they are all that the project should have.
+    """The resources loaded from a path. ``whole`` is True if they form a complete project.
 
-    ``others`` is what else its files seem to define, which another path may supply.
+    ``others`` lists definitions seen in the files but not loaded; another path may supply them.
     """
 
     project: str
@@ -67,7 +67,7 @@ class Loaded:
 def load_paths(
     paths: Sequence[Path], earlier: Sequence[FeatureView] = ()
 ) -> tuple[list[Resource], list[str], list[str]]:
-    """The resources of paths, the projects that were loaded whole, and warnings about the files.
+    """Loads paths and returns their resources, the fully loaded projects, and warnings.
 
     Every check that needs the files belongs here, because a remote platform gets only data.
     Raises the errors of ``load_path``, and BadInput if the files define nothing to apply.
@@ -109,7 +109,7 @@ def _scheduled_model(schedule: Resource, loaded: Sequence[CanvasModel]) -> Canva
 
 
 def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> Loaded:
-    """The resources of a project directory, a Python file or a YAML file.
+    """Loads the resources from a project directory, Python file or YAML file.
 
     ``earlier`` are the replaced versions of views, which services may pin.
     Raises NotFound, BadInput or DefinitionError with the file and line.
@@ -117,7 +117,7 @@ def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> Loaded:
     if path.is_dir():
         return _load_directory(path.resolve(), earlier)
     if not path.exists():
-        raise NotFound(f"{path} does not exist", "Pass a project directory or a file of one.")
+        raise NotFound(f"{path} does not exist", "Pass a project directory or file.")
     if path.suffix.lower() == ".py":
         return _load_python(path.resolve(), earlier)
     if path.suffix.lower() in YAML:
@@ -126,7 +126,7 @@ def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> Loaded:
 
 
 def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
-    """The definitions of a project directory or Python file, without applying them.
+    """Loads definitions from a project directory or Python file without applying them.
 
     ``earlier`` is as in ``load_path``.
     """
@@ -156,9 +156,9 @@ def model_files(directory: Path) -> list[Path]:
 
 
 def find_model(family: str, directories: Iterable[Path]) -> Path:
-    """The file of the model of that family in the first of the projects that has one.
+    """Returns a model family's file from the first project directory that defines it.
 
-    Files in a folder with its name come first, so that errors in others rarely matter.
+    A folder named after the family is tried first, so errors in other models rarely matter.
     """
     families, name = [], family.rpartition(".")[2]
     for directory in directories:
@@ -167,7 +167,7 @@ def find_model(family: str, directories: Iterable[Path]) -> Path:
             if other == family:
                 return file
             families.append(other)
-    raise NotFound(f"there is no model {family!r}", did_you_mean(family, families, "models"))
+    raise NotFound(f"model {family!r} not found", did_you_mean(family, families, "models"))
 
 
 def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
@@ -188,7 +188,7 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
     name = _project_name(resources, directory)
     if not any(r.kind == "Project" for r in resources):
         resources.append(make("Project", name, {}))
-    placed = [
+    assigned = [
         replace(r, project=name, origin=str(directory) if r.kind == "Project" else r.origin)
         for r in resources
     ]
@@ -200,7 +200,7 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
         others += _other_models(file, module)
     warnings = _code_warnings(modules, creations, resources)
     models = tuple(_model_in(modules[file], file) for file in model_files(directory))
-    return Loaded(name, tuple(unique(placed)), True, _without_repeats(others), warnings, models)
+    return Loaded(name, tuple(unique(assigned)), True, _without_repeats(others), warnings, models)
 
 
 def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
@@ -229,7 +229,7 @@ def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
 def _code_warnings(
     modules: Mapping[Path, ModuleType], creations: Sequence[Creation], resources: Sequence[Resource]
 ) -> tuple[str, ...]:
-    """The warnings about what the Python files overwrite, never create, or give no unit."""
+    """Returns warnings about overwritten definitions, ineffective code and missing units."""
     warnings = list(dropped.overwritten(creations, resources))
     for file, module in modules.items():
         warnings += [*unapplied.ineffective_code(file), *dropped.unused_generators(file, module)]
@@ -247,11 +247,11 @@ def _code_warnings(
 
 
 def _without_repeats(others: Iterable[Unapplied]) -> tuple[Unapplied, ...]:
-    """Each once, as it was first reported."""
-    first: dict[tuple[str, object], Unapplied] = {}
-    for each in others:
-        first.setdefault((each.kind, each.name or each.file), each)
-    return tuple(first.values())
+    """Removes duplicate entries, keeping the first occurrence."""
+    by_key: dict[tuple[str, object], Unapplied] = {}
+    for entry in others:
+        by_key.setdefault((entry.kind, entry.name or entry.file), entry)
+    return tuple(by_key.values())
 
 
 def _nested_definitions(file: Path, module: ModuleType) -> Iterator[Unapplied]:
@@ -269,7 +269,7 @@ def _other_models(file: Path, module: ModuleType) -> Iterator[Unapplied]:
 
 
 def _reachable(values: Collection[Any], seen: set[int], *, in_modules: bool) -> Iterator[Any]:
-    """The values, with those in their containers and in the modules of the project."""
+    """Yields values, recursing into containers and, optionally, the project's modules."""
     for value in list(values):
         inner = value.values() if isinstance(value, dict) else value
         if isinstance(value, ModuleType):
@@ -286,10 +286,10 @@ def _reachable(values: Collection[Any], seen: set[int], *, in_modules: bool) -> 
 
 def _load_file(file: Path, resources: Sequence[Resource]) -> Loaded:
     files = (_find(folder, *PROJECT_FILES) for folder in file.parents)
-    about = next(filter(None, files), None)
-    name = _project_name(_read_yaml(about), about.parent) if about else ""
-    placed = [replace(resource, project=resource.project or name) for resource in resources]
-    return Loaded(name, tuple(unique(placed)), whole=False)
+    project_file = next(filter(None, files), None)
+    name = _project_name(_read_yaml(project_file), project_file.parent) if project_file else ""
+    assigned = [replace(resource, project=resource.project or name) for resource in resources]
+    return Loaded(name, tuple(unique(assigned)), whole=False)
 
 
 def _find(directory: Path, *names: str) -> Path | None:
@@ -304,9 +304,9 @@ def _find(directory: Path, *names: str) -> Path | None:
 def _project_name(resources: Iterable[Resource], directory: Path) -> str:
     projects = [r for r in resources if r.kind == "Project"]
     if len(projects) > 1:
-        places = dict.fromkeys(place for each in projects for place in places_of(each))
+        locations = dict.fromkeys(location for each in projects for location in places_of(each))
         raise BadInput(
-            f"{directory} defines {len(projects)} projects: in {' and in '.join(places)}",
+            f"{directory} defines {len(projects)} projects: in {' and in '.join(locations)}",
             "Keep one resource of kind Project.",
         )
     return projects[0].name if projects else directory.name
@@ -343,7 +343,7 @@ def check_against_tables(
 ) -> None:
     """Raises an error, with file and line, for definitions that do not match existing tables.
 
-    ``fill`` gives sources without a schema that of their table; ``check`` raises an error if the
+    ``fill`` fills in missing source schemas from their tables; ``check`` raises an error if the
     schema of a source does not match its table.
     """
     for resource in resources:
@@ -377,12 +377,12 @@ def _family(file: Path, module: ModuleType) -> Resource:
     spec = {"service": model.service, "metric": model.metric, "owner": model.owner}
     if model.answers_several:
         spec["answer"] = model.answer_kind
-    about = {"owner": model.owner, "description": model.description, "origin": str(file)}
-    return make("ModelFamily", model.family, spec, **about)
+    metadata = {"owner": model.owner, "description": model.description, "origin": str(file)}
+    return make("ModelFamily", model.family, spec, **metadata)
 
 
 def unique(resources: Iterable[Resource]) -> list[Resource]:
-    """Each resource once; raises BadInput for two different ones with one address."""
+    """Deduplicates resources. Raises BadInput if different resources share an address."""
     seen: dict[str, Resource] = {}
     for resource in resources:
         other = seen.setdefault(resource.address, resource)

@@ -1,4 +1,4 @@
-"""Finds features, columns and rules that Python drops because a dict gets their name twice."""
+"""Finds features, columns and rules that are lost to duplicate dict keys."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
 
 
 def _entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list[_Entry]:
-    """The entries with constant keys of a dict, also if it is merged from others."""
+    """Returns a dict's constant-key entries, including those merged from other dicts."""
     if isinstance(node, ast.Name):
         return variables.get(node.id, [])
     if isinstance(node, ast.BinOp) and isinstance(node.op, ast.BitOr):
@@ -65,7 +65,7 @@ def _collisions(file: Path, entries: list[_Entry]) -> Iterator[str]:
 
 
 def _unused_loops(file: Path, node: ast.DictComp) -> Iterator[str]:
-    """A loop that changes the value but not the key, as after a forgotten f-string prefix."""
+    """Warns about loops that vary the value but not the key, as with a missing f-string prefix."""
     in_key = _names(node.key)
     for loop in reversed(node.generators):
         targets = _names(loop.target)

@@ -29,19 +29,19 @@ def place_of(file: Path, definition: Definition) -> str:
     return _last_place(file, lambda node: isinstance(node, ast.Call) and _makes(node, definition))
 
 
-def _last_place(file: Path, is_it: Callable[[ast.AST], bool]) -> str:
-    """Of two definitions with one name, the later is the duplicate."""
+def _last_place(file: Path, predicate: Callable[[ast.AST], bool]) -> str:
+    """Returns ``file:line`` for the last matching node, since a duplicate comes last."""
     try:
         tree = ast.parse(file.read_text(encoding="utf-8"))
     except (OSError, RecursionError, SyntaxError, UnicodeDecodeError):
         return str(file)
     nodes = (node for node in ast.walk(tree) if isinstance(node, ast.stmt | ast.expr))
-    lines = [node.lineno for node in nodes if is_it(node)]
+    lines = [node.lineno for node in nodes if predicate(node)]
     return f"{file}:{max(lines)}" if lines else str(file)
 
 
 def places_of(resource: Resource, *field: str | int) -> list[str]:
-    """Where the file of a resource defines it, or a field of it: the lines, or else the file."""
+    """Returns each ``file:line`` that defines a resource or field, or just the file if unknown."""
     file = Path(resource.origin)
     if resource.definition is not None:
         return [place_of(file, resource.definition)]
@@ -56,7 +56,7 @@ def places_of(resource: Resource, *field: str | int) -> list[str]:
 
 
 def location_prefix(resource: Resource, *field: str | int) -> str:
-    """The start of a warning about a field; empty for a resource that was sent without its file."""
+    """Returns a ``file:line:`` warning prefix, or an empty string if the file is unknown."""
     return f"{places_of(resource, *field)[-1]}: " if resource.origin else ""
 
 
@@ -65,7 +65,10 @@ def _makes_model(node: ast.AST) -> bool:
 
 
 def _makes(node: ast.Call, definition: Definition) -> bool:
-    called = getattr(node.func, "attr", getattr(node.func, "id", ""))
-    values = [*node.args[:1], *(word.value for word in node.keywords if word.arg == "name")]
+    callee = getattr(node.func, "attr", getattr(node.func, "id", ""))
+    values = [
+        *node.args[:1],
+        *(keyword.value for keyword in node.keywords if keyword.arg == "name"),
+    ]
     names = [value.value for value in values if isinstance(value, ast.Constant)]
-    return called == type(definition).__name__ and definition.name in names
+    return callee == type(definition).__name__ and definition.name in names

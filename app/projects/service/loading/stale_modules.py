@@ -26,5 +26,5 @@ def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
             elif _first_seen[name][1] != modified:
                 yield (
                     f"{spec.origin} has changed, but this process still uses its earlier code. "
-                    "Restart Python, or use the command tondo apply."
+                    "Restart Python, or run `tondo apply`."
                 )

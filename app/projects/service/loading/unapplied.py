@@ -1,4 +1,4 @@
-"""Finds definitions, models and resources in a project's files that applying it leaves out.
+"""Finds definitions, models and resources in a project's files that an apply would skip.
 
 Files are only parsed, never run: a project's folder may have scripts that do anything.
 """
@@ -27,7 +27,7 @@ from tondo.features.values.naming import short_name
 
 FAMILY = "ModelFamily"
 MOVE_MODEL = "Give each model its own file models/NAME/model.py, and call it MODEL there."
-BIND_DEFINITION = "Assign it to a variable of its own, or put it in a flat list or dict."
+BIND_DEFINITION = "Assign it to its own variable, or put it in a flat list or dict."
 _OTHER_VERSION = "Another file defines it differently. Keep only one of the two."
 _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
 _CONSTRUCTOR = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS)})\(", re.MULTILINE)
@@ -41,17 +41,17 @@ _NEVER_RESOURCES = (
     *(".csv", ".tsv", ".jsonl", ".parquet", ".arrow", ".avro", ".gz", ".zip", ".png", ".jpg"),
     *("~", ".bak", ".orig", ".rej"),
 )
-"""Endings of documents, data and backups."""
+"""File suffixes of documents, data and backups."""
 _LARGEST = 2_000_000
 """Larger files are data, and are not searched."""
 _MOST = 10
 _MOST_LINKED = 1_000
-"""How many files are searched behind a link, which may lead to a whole data lake."""
+"""The maximum number of files to search under a symlink, which may point to a data lake."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unapplied:
-    """Something in a file that is not applied from there; ``name`` is empty if it is computed."""
+    """A definition or resource that is not applied. ``name`` is empty if it is computed."""
 
     file: Path
     line: int
@@ -61,26 +61,26 @@ class Unapplied:
 
 
 def warnings_about(candidates: Iterable[Unapplied], applied: Collection[str]) -> list[str]:
-    """A line for each file with candidates whose address is not among the ``applied`` ones."""
+    """Returns a warning for each file with candidates that are not in ``applied``."""
     groups: dict[tuple[Path, str], dict[str, int]] = {}
-    for each in candidates:
-        address = f"{each.kind}/{each.name}"
+    for candidate in candidates:
+        address = f"{candidate.kind}/{candidate.name}"
         if address not in applied:
-            names = groups.setdefault((each.file, each.hint), {})
-            names.setdefault(address if each.name else f"its {each.kind}", each.line)
+            names = groups.setdefault((candidate.file, candidate.hint), {})
+            names.setdefault(address if candidate.name else f"its {candidate.kind}", candidate.line)
     lines = []
     for (file, hint), names in groups.items():
         line = next(iter(names.values()))
-        place = f"{file}:{line}" if line else str(file)
+        location = f"{file}:{line}" if line else str(file)
         verb = "is" if len(names) == 1 else "are"
-        lines.append(f"{place}: {', '.join(names)} {verb} not applied. {hint}")
+        lines.append(f"{location}: {', '.join(names)} {verb} not applied. {hint}")
     if len(lines) > _MOST:
         return [*lines[:_MOST], f"{len(lines) - _MOST:,} more files are not applied"]
     return lines
 
 
 def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unapplied]:
-    """What the files of a project seem to define; ``executed`` are those that were run."""
+    """Yields the definitions found by parsing a project. ``executed`` lists the files that ran."""
     files = list(_files(directory))
     trees = {file: syntax_tree(file) for file in files if file.name.lower().endswith(_PYTHON)}
     factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
@@ -90,7 +90,7 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
     calls = {ast.dump(call) for call, _, _ in running}
     for file, tree in trees.items():
         is_main = file in executed and file.parent == directory
-        how = BIND_DEFINITION if is_main else _import(file, directory)
+        definition_hint = BIND_DEFINITION if is_main else _import(file, directory)
         if not tree.body and (constructor := _CONSTRUCTOR.search(_text(file))):
             yield Unapplied(file, 0, _KINDS[constructor[1]], "", _INVALID)
         for call, kind, name in _definitions(tree, factories):
@@ -98,16 +98,16 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
                 # Without a name, it is reported although its address is applied.
                 yield Unapplied(file, call.lineno, f"{kind}/{name}", "", _OTHER_VERSION)
             elif name or file not in imported:
-                hint = MOVE_MODEL if kind == FAMILY else how
+                hint = MOVE_MODEL if kind == FAMILY else definition_hint
                 yield Unapplied(file, call.lineno, kind, name, hint)
-    read = {file for file in files if file.suffix.lower() in YAML and file.parent == directory}
+    loaded = {file for file in files if file.suffix.lower() in YAML and file.parent == directory}
     for file in files:
-        if not (file in read or file in trees or file.name.lower().endswith(_NEVER_RESOURCES)):
-            yield from _resources(file, directory, read)
+        if not (file in loaded or file in trees or file.name.lower().endswith(_NEVER_RESOURCES)):
+            yield from _resources(file, directory, loaded)
 
 
 def in_file(file: Path) -> Iterator[Unapplied]:
-    """What a Python file that was run seems to define."""
+    """Yields the named definitions found by parsing an executed Python file."""
     for call, kind, name in _definitions(syntax_tree(file), {}):
         if name:
             hint = MOVE_MODEL if kind == FAMILY else BIND_DEFINITION
@@ -179,7 +179,7 @@ def _overlap(folder: Path, other: Path) -> bool:
 
 
 def _is_test(file: Path) -> bool:
-    """Whether pytest would find tests in it; ab_test.py may well define a view instead."""
+    """Checks whether a file is a pytest module. ``ab_test.py`` may define a view instead."""
     if file.name.endswith("_test.py"):
         return "def test" in _text(file)
     return file.match("test_*.py") or file.name == "conftest.py"
@@ -239,14 +239,14 @@ def _imported(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> s
 
 
 def _import_paths(file: Path, tree: ast.Module) -> Iterator[Path]:
-    """Where the modules and packages that a file imports may be, without their suffix."""
+    """Yields candidate paths, without suffixes, for the modules that a file imports."""
     for parts in (name.split(".") for name in _imports(tree)):
         for length in range(1, len(parts) + 1):
             yield from (folder.joinpath(*parts[:length]) for folder in file.parents)
 
 
 def _constructors(tree: ast.Module) -> dict[str, str]:
-    """The kinds that a file can create, by the names under which it calls their classes."""
+    """Maps the constructor names in a file, including import aliases, to resource kinds."""
     if not any(name.partition(".")[0] in _PACKAGES for name in _imports(tree)):
         return {}  # other libraries have classes such as Source too
     aliases = (node for node in ast.walk(tree) if isinstance(node, ast.alias))
@@ -275,23 +275,23 @@ def _definitions(
             yield call, kinds[callee], name if kinds[callee] == FAMILY else short_name(name)
         elif callee in factories:
             yield call, factories[callee], ""
-        elif callee == "replace" and any(word.arg == "family" for word in call.keywords):
+        elif callee == "replace" and any(kw.arg == "family" for kw in call.keywords):
             yield call, FAMILY, _name(call)
-        elif callee == "replace" and kinds and any(word.arg == "name" for word in call.keywords):
+        elif callee == "replace" and kinds and any(kw.arg == "name" for kw in call.keywords):
             yield call, "renamed copy", ""
 
 
 def _calls(node: ast.AST) -> Iterator[ast.Call]:
-    """The calls outside of functions and of the block that only scripts run."""
-    waiting = [node]  # generated code can be too deep for recursion
-    while waiting:
-        child = waiting.pop()
+    """Yields the calls outside functions and ``if __name__ == "__main__"`` blocks."""
+    stack = [node]  # generated code can be too deep for recursion
+    while stack:
+        child = stack.pop()
         is_script = isinstance(child, ast.If) and "__name__" in ast.unparse(child.test)
         if is_script or isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
             continue
         if isinstance(child, ast.Call):
             yield child
-        waiting += reversed(list(ast.iter_child_nodes(child)))
+        stack += reversed(list(ast.iter_child_nodes(child)))
 
 
 def _callee(call: ast.Call) -> str:
@@ -304,12 +304,12 @@ def _name(call: ast.Call) -> str:
 
 
 def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[Unapplied]:
-    """The resources in a file that is not among those that are ``read``."""
+    """Yields the resources in a file that apply does not load. ``read`` lists the loaded files."""
     text = _text(file)
     if not _RESOURCE.search(text):
         return
     stem = file.name.partition(".")[0]
-    hint = f"Only .yaml and .yml files directly in {directory} are read: make it {stem}.yaml there."
+    hint = f"Only .yaml and .yml files directly in {directory} are read: save as {stem}.yaml there."
     # An editor may have saved changes to deployment.yaml as deployment.yaml.txt.
     is_misnamed = file.parent == directory and file.suffix.lower() != ".json"
     try:

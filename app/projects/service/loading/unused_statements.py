@@ -25,7 +25,7 @@ def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
     for name, line in _late_changes(tree).items():
         yield (
             f"{file}:{line}: {name} is changed after a definition has copied it, so that "
-            "definition stays as it was. Move this line before it."
+            "definition is not affected. Move this line above the definition."
         )
 
 
