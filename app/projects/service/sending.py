@@ -31,7 +31,7 @@ def packed(project: Path) -> Iterator[Path]:
     if (total := sum(sizes.values())) > _MAX_BYTES:
         largest = max(sizes, key=sizes.__getitem__)
         raise BadInput(
-            f"{project} has {total / 1e6:,.0f} MB of files, but the limit is {_MAX_BYTES / 1e6:g} MB",
+            f"{project} has {total / 1e6:,.0f} MB of files; the limit is {_MAX_BYTES / 1e6:g} MB",
             f"Move large files such as {largest} out of the project, unless a model reads them.",
         )
     with TemporaryDirectory() as folder:
