@@ -1,1 +1,1 @@
-"""What the platform starts by itself: schedules, rules and maintenance jobs."""
+"""Automation: schedules, rules and maintenance jobs."""

@@ -21,6 +21,12 @@ class AutomationMethods(Calls):
     def backfill(
         self, schedule: str, span: str, *, dry_run: bool = False
     ) -> ScheduleBackfillResult:
-        """Trains for past times of a schedule, one after the other; ``span`` is FROM/UNTIL."""
+        """Trains a model for each past occurrence of a schedule, in order.
+
+        Args:
+            schedule: The name of a cron schedule.
+            span: A time range as ``FROM/UNTIL``, or one UTC day.
+            dry_run: List the scheduled times without training.
+        """
         request, title = {"span": span, "dryRun": dry_run}, f"backfill {schedule}"
         return as_result(self._work(operations.backfill, title, schedule=schedule, request=request))

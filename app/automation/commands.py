@@ -14,22 +14,22 @@ if TYPE_CHECKING:
 
 
 def backfill(
-    schedule: Annotated[str, typer.Argument(help="A schedule with cron times.")],
+    schedule: Annotated[str, typer.Argument(help="The name of a cron schedule.")],
     span: Annotated[
-        str, typer.Argument(metavar="FROM/UNTIL", help="The times to train for, or one UTC day.")
+        str, typer.Argument(metavar="FROM/UNTIL", help="A time range, or one UTC day.")
     ],
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Train for past times of a schedule, one after the other.
+    """Train a model for each past occurrence of a schedule, in order.
 
-    The model's rolling periods end at each of these times. Versions that exist are left out.
+    Each run's rolling split ends at its scheduled time. Existing versions are skipped.
     """
-    planned = here().backfill(schedule, span, dry_run=True)
-    times = planned["times"]
+    plan = here().backfill(schedule, span, dry_run=True)
+    times = plan["times"]
     if not yes:
-        ends = f"{brief(times[0])} to {brief(times[-1])}"
-        confirm(f"Train {planned['family']} {len(times)} times, for {ends}?")
+        time_range = f"{brief(times[0])} to {brief(times[-1])}"
+        confirm(f"Train {plan['family']} {len(times)} times, for {time_range}?")
     rows = here().backfill(schedule, span)["runs"]
     columns: Columns[ScheduleBackfillRun] = {
         "UNTIL": lambda row: brief(row["until"]),

@@ -17,7 +17,7 @@ from tondo.features.system.progress import Advance
 
 
 class Backfill(BaseModel):
-    """The times of a schedule to train for: a UTC day, or FROM/UNTIL."""
+    """The time range to backfill: a UTC day, or FROM/UNTIL."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -29,9 +29,9 @@ class Backfill(BaseModel):
 def backfill(
     platform: Platform, schedule: str, request: Backfill, advance: Advance
 ) -> ScheduleBackfillResult:
-    """Trains for past times of a schedule, one after the other."""
+    """Trains a model for each past occurrence of a schedule, in order."""
     with usage():
-        planned = plan_backfill(platform, schedule, read_span(request.span))
-    times = [written(moment) for moment in planned.times]
-    runs = [] if request.dry_run else [planned.train(moment, advance) for moment in planned.times]
-    return {"family": planned.spec.family, "times": times, "runs": runs}
+        plan = plan_backfill(platform, schedule, read_span(request.span))
+    times = [written(moment) for moment in plan.times]
+    runs = [] if request.dry_run else [plan.train(moment, advance) for moment in plan.times]
+    return {"family": plan.spec.family, "times": times, "runs": runs}

@@ -4,7 +4,7 @@ from typing_extensions import TypedDict
 
 
 class ScheduleBackfillRun(TypedDict):
-    """The run for one past time of a schedule; ``version`` is null if it failed."""
+    """One run of a backfill; ``version`` is null if the run failed."""
 
     until: str
     run: str
@@ -13,7 +13,7 @@ class ScheduleBackfillRun(TypedDict):
 
 
 class ScheduleBackfillResult(TypedDict):
-    """The past times of a schedule and their runs; ``runs`` is empty in a dry run."""
+    """A backfill's scheduled times and runs; ``runs`` is empty in a dry run."""
 
     family: str
     times: list[str]

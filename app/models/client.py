@@ -53,43 +53,50 @@ class ModelMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for model versions."""
 
     def models(self, family: str | None = None) -> Listing[ListedModel]:
-        """Every model version, or those of a family."""
+        """Lists model versions, optionally for one family."""
         return Listing(self._do(operations.versions, family=family or ""))
 
     def search_models(
         self, *conditions: str, sort: str = "", limit: int = 50, after: str = ""
     ) -> Listing[ModelSearchHit]:
-        """The versions for which all conditions hold, such as ``auc>0.7`` or ``team=eta``.
+        """Returns the model versions that match all conditions.
 
-        The newest come first, or the best by the metric ``sort``. ``after`` is the last version of
-        the page before, as ``FAMILY:VERSION``.
+        Args:
+            conditions: Filters such as ``auc>0.7`` or ``team=eta``.
+            sort: A metric to sort by, best first. The default is newest first.
+            limit: The maximum number of results.
+            after: The last ``FAMILY:VERSION`` of the previous page.
         """
-        about = {"condition": [*conditions], "sort": sort, "limit": limit, "after": after}
-        return Listing(self._do(operations.search, **about))
+        params = {"condition": [*conditions], "sort": sort, "limit": limit, "after": after}
+        return Listing(self._do(operations.search, **params))
 
     def model(self, reference: str) -> ModelDetails:
-        """Everything about ``FAMILY[:VERSION|@ALIAS]``, by default the champion or the newest."""
+        """Returns a model version's details.
+
+        Args:
+            reference: ``FAMILY[:VERSION|@ALIAS]``. Defaults to the champion, or else the newest.
+        """
         return as_result(self._do(operations.show, reference=reference))
 
     def compare_models(self, reference: str, other: str) -> Listing[ComparedModelMetric]:
-        """The metrics of two versions side by side."""
+        """Returns the metrics of two model versions side by side."""
         return Listing(self._do(operations.compare, reference=reference, other=other))
 
     def measure_difference(self, reference: str, other: str) -> ModelDifference:
-        """The primary metric of both on the test rows of the newer one, and their difference.
+        """Compares two versions' primary metric on the newer version's test rows.
 
-        ``low`` and ``high`` are the ends of its 95 % interval; ``mayBeChance`` says that the two
-        cannot be told apart.
+        ``low`` and ``high`` bound the 95% interval of the difference. ``mayBeChance`` is true if
+        the difference is not significant.
         """
         title = f"compare {reference}"
         return as_result(self._work(operations.difference, title, reference=reference, other=other))
 
     def lineage(self, reference: str) -> ModelLineage:
-        """What a version was made from, and which versions were made from it."""
+        """Returns a model version's inputs and the versions derived from it."""
         return as_result(self._do(operations.lineage, reference=reference))
 
     def label(self, reference: str, /, **labels: str | None) -> ModelLabels:
-        """Sets labels of a version, or removes those that are None; returns all that it has."""
+        """Sets a version's labels and returns all of them. Pass None to remove a label."""
         return as_result(
             self._do(operations.label, reference=reference, request={"labels": labels})
         )
@@ -97,10 +104,15 @@ class ModelMethods(Calls):
     def promote(
         self, reference: str, alias: str = "champion", reason: str = "", *, force: bool = False
     ) -> ModelPromotion:
-        """Points an alias at ``FAMILY:VERSION``; deployments that follow the alias move too.
+        """Points an alias at a version, which updates deployments that follow the alias.
 
-        A version that its gates held becomes champion only with ``force`` and a reason. One that
-        was never compared with the champion is promoted with a warning, also found in ``remarks``.
+        Warns, also in ``remarks``, if the version was never compared with the champion.
+
+        Args:
+            reference: The version, as ``FAMILY:VERSION``.
+            alias: The alias to move.
+            reason: The reason, for the audit log.
+            force: Make the version champion even if it failed its gates. Requires ``reason``.
         """
         version = self.model(reference)
         request = {"version": version["version"], "reason": reason, "force": force}
@@ -109,7 +121,7 @@ class ModelMethods(Calls):
         )
 
     def aliases(self, family: str, at: str = "") -> Listing[ListedAliasMove | AliasAtTime]:
-        """How the aliases of a family moved, or where each pointed ``at`` a time."""
+        """Returns a family's alias history, or the alias targets at the time ``at``."""
         return Listing(self._do(operations.aliases, family=family, at=at))
 
     def predict_rows(
@@ -135,23 +147,23 @@ class ModelMethods(Calls):
         self, reference: str, rows: Any, out: str | Path, *, run: str = "", **options: Any
     ) -> BatchPredictionResult:
         """Predicts rows as ``predict_rows`` does, and writes them with the features to a file."""
-        about: dict[str, Any] = {"reference": reference, "files": {"rows": rows}}
-        about["request"] = {"run": run, **split_written(options)}
+        params: dict[str, Any] = {"reference": reference, "files": {"rows": rows}}
+        params["request"] = {"run": run, **split_written(options)}
         return as_result(
-            self._work(operations.predict_rows, f"predict {reference}", out=out, **about)
+            self._work(operations.predict_rows, f"predict {reference}", out=out, **params)
         )
 
     def write_report(
         self, reference: str, out: str | Path, *, false_alarm: float = 1.0, miss: float = 1.0
     ) -> Path:
-        """Writes the evaluation of a version as a page, which recommends a threshold by costs."""
-        about = {"false_alarm": false_alarm, "miss": miss}
-        page = self._do(operations.report, reference=reference, **about)
+        """Writes a version's HTML evaluation report, with a cost-based threshold."""
+        params = {"false_alarm": false_alarm, "miss": miss}
+        page = self._do(operations.report, reference=reference, **params)
         Path(out).write_text(page, encoding="utf-8")
         return Path(out)
 
     def rebuild(self, reference: str) -> RebuiltModel:
-        """Trains a version again from its recorded inputs; the result must be the same package."""
+        """Retrains a version from its recorded inputs and checks that it is identical."""
         return as_result(
             self._work(operations.rebuild, f"rebuild {reference}", reference=reference)
         )
@@ -180,16 +192,22 @@ class ModelMethods(Calls):
         classes: Iterable[str | int] = (),
         model_output: str = "",
     ) -> TrainingResult | ImportedModel:
-        """Registers a model file from elsewhere, evaluated on the family's own test rows.
+        """Registers an external model file and evaluates it on the family's test rows.
 
-        It is only compared with the champion if it has not learned from these: ``learned_until`` is
-        when the newest row happened that it learned from. ``fill`` is what an ONNX model reads in
-        place of missing values. If names do not decide, ``positive_class`` is the model's class
-        whose probability the family returns, and ``classes`` are the family's in the model's order.
-        ``model_output`` names the output to serve, or with commas one for each part of the answer.
+        A file from ``export_model`` is registered unchanged if a trusted key signed it.
 
-        A file of ``export_model`` is registered as it is, if it was signed with one of the keys in
-        ``trust`` or in the settings.
+        Args:
+            family: The model family to add the version to.
+            file: The path of the model file.
+            project: The directory with the family's code.
+            learned_until: The time of the newest training row. The model is compared with the
+                champion only if it was not trained on the test rows.
+            trust: Signing keys to trust, in addition to those in the settings.
+            promote: Make the version champion if it passes the gates.
+            fill: The value that an ONNX model receives for missing values.
+            positive_class: The model class whose probability is returned, if ambiguous.
+            classes: The family's classes in the model's order, if ambiguous.
+            model_output: The output to serve, or one per prediction part, separated by commas.
         """
         _check_is_path(file)
         request: dict[str, Any] = {"promote": promote, "fill": str(fill), "trust": [*trust]}
@@ -217,12 +235,15 @@ class ModelMethods(Calls):
     def prune_models(
         self, *, keep: int = 10, older_than: Length = "90d", dry_run: bool = False
     ) -> ModelPruningResult:
-        """Deletes the packages of old versions that nothing needs; their records stay.
+        """Deletes the packages of old, unused versions, but retains their metadata.
 
-        The newest ``keep`` of each family stay, too. With ``dry_run``, it only shows what would go.
+        Args:
+            keep: The number of newest versions to retain in each family.
+            older_than: The minimum age of a version to prune.
+            dry_run: Only report what would be deleted.
         """
-        about = {"keep": keep, "olderThan": length_text(older_than), "dryRun": dry_run}
-        return as_result(self._do(operations.prune_models, request=about))
+        params = {"keep": keep, "olderThan": length_text(older_than), "dryRun": dry_run}
+        return as_result(self._do(operations.prune_models, request=params))
 
 
 def _check_is_path(file: object) -> None:

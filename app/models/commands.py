@@ -1,4 +1,4 @@
-"""``tondo models``: the model registry, Gallery."""
+"""``tondo models``: the model registry."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 app = typer.Typer(help="Manage model versions and their aliases.", no_args_is_help=True)
 
 Reference = Annotated[
-    str, typer.Argument(metavar="FAMILY[:VERSION|@ALIAS]", help="A version of a family.")
+    str, typer.Argument(metavar="FAMILY[:VERSION|@ALIAS]", help="A model version.")
 ]
 
 _COLUMNS: Columns[ListedModel] = {
@@ -84,18 +84,18 @@ def search(
         typer.Argument(metavar="[CONDITION]…", help="E.g. 'auc>0.7', team=eta or alias=champion."),
     ] = None,
     sort: Annotated[
-        str, typer.Option(metavar="NAME", help="Sort by a metric, the best first, or a parameter.")
+        str, typer.Option(metavar="NAME", help="Sort by a metric (best first) or a parameter.")
     ] = "",
-    limit: Annotated[int, typer.Option(min=1, help="Show at most this many.")] = 50,
+    limit: Annotated[int, typer.Option(min=1, help="Maximum number of results.")] = 50,
     after: Annotated[
         str,
-        typer.Option(metavar="FAMILY:VERSION", help="Continue after the last version of a page."),
+        typer.Option(metavar="FAMILY:VERSION", help="Start the page after this version."),
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Find versions by metrics, parameters, labels, aliases, data and other facts.
+    """Find versions by metrics, parameters, labels, aliases, data and other metadata.
 
-    The newest come first. All conditions must hold.
+    Lists the versions that match all conditions, newest first.
     """
     from tondo.app.runs.service.run_search import value_of
 
@@ -113,10 +113,10 @@ def search(
 
 @app.command()
 def health(
-    family: Annotated[str, typer.Argument(help="A model family; by default all.")] = "",
+    family: Annotated[str, typer.Argument(help="A model family. Default: all.")] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show how well models are maintained, the worst first."""
+    """Show the maintenance health of models, worst first."""
     with usage(NotFound):
         models = here().model_health(family)
     if family and output is Output.table:
@@ -141,7 +141,7 @@ _HEALTH: Columns[ModelHealth] = {
 
 @app.command()
 def lineage(reference: Reference, output: OutputOption = Output.table) -> None:
-    """Show what a version was made from, and which versions were made from it."""
+    """Show a version's inputs and the versions derived from it."""
     with usage():
         data = here().lineage(reference)
     show_one(data, output, lambda: as_yaml(data))
@@ -155,19 +155,19 @@ def label(
     ],
     output: OutputOption = Output.table,
 ) -> None:
-    """Set or remove labels of a version, by which it can be found."""
+    """Set or remove a version's searchable labels."""
     changes = {name: value or None for name, value in pairs(labels, "label").items()}
     with usage():
-        done = here().label(reference, **changes)
-    text = ", ".join(f"{name}={value}" for name, value in done["labels"].items()) or "no labels"
-    show_one(done, output, lambda: f"{done['version']}: {text}")
+        result = here().label(reference, **changes)
+    text = ", ".join(f"{name}={value}" for name, value in result["labels"].items()) or "no labels"
+    show_one(result, output, lambda: f"{result['version']}: {text}")
 
 
 @app.command()
 def show(reference: Reference, output: OutputOption = Output.table) -> None:
     """Show one model version.
 
-    Without a version or alias, it is the champion, or else the newest version.
+    Defaults to the champion, or else the newest version.
     """
     with usage():
         data = here().model(reference)
@@ -180,13 +180,13 @@ def report(
     out: Annotated[
         Path | None, typer.Option(help="The file to write; by default FAMILY-VERSION.html.")
     ] = None,
-    false_alarm: Annotated[float, typer.Option(min=0, help="What a false alarm costs.")] = 1.0,
-    miss: Annotated[float, typer.Option(min=0, help="What a missed case costs.")] = 1.0,
-    open_it: Annotated[bool, typer.Option("--open", help="Show it in the browser.")] = False,
+    false_alarm: Annotated[float, typer.Option(min=0, help="Cost of a false positive.")] = 1.0,
+    miss: Annotated[float, typer.Option(min=0, help="Cost of a false negative.")] = 1.0,
+    open_it: Annotated[bool, typer.Option("--open", help="Open the report in a browser.")] = False,
 ) -> None:
     """Write the evaluation of a version as an HTML page.
 
-    The costs decide which threshold the page recommends, for models that answer a probability.
+    The costs decide which threshold the page recommends, for models that return a probability.
     """
     version = here().model(reference)
     path = out or Path(f"{version['family']}-{version['version']}.html")
@@ -207,7 +207,7 @@ def compare(
     names = [f"{version['family']}:{version['version']}" for version in (left, right)]
     for name, version in zip(names, (left, right), strict=True):
         if version["prunedAt"] is not None:
-            note(f"{name} was pruned; its metrics are those on record.")
+            note(f"{name} was pruned; showing its recorded metrics.")
     rows = here().compare_models(*names)
     columns: Columns[ComparedModelMetric] = {
         "METRIC": lambda row: row["metric"],
@@ -216,16 +216,16 @@ def compare(
         "DIFFERENCE": lambda row: row["difference"],
     }
     try:
-        measured = here().measure_difference(*names)
+        result = here().measure_difference(*names)
     except TondoError as error:
-        note(f"They were not measured on the same rows: {error.what}.")
+        note(f"The versions were not measured on the same rows: {error.what}.")
     else:
-        primary = next(row for row in rows if row["metric"] == f"test.{measured['metric']}")
-        primary |= {"low": measured["low"], "high": measured["high"]}
+        primary = next(row for row in rows if row["metric"] == f"test.{result['metric']}")
+        primary |= {"low": result["low"], "high": result["high"]}
         columns = {**columns, "95 %": _interval}
-        if not measured["low"] <= (primary["difference"] or 0) <= measured["high"]:
-            note("The metrics are from different rows; only the interval is from the same ones.")
-        note(_difference_text(measured))
+        if not result["low"] <= (primary["difference"] or 0) <= result["high"]:
+            note("The metrics are from different rows; only the interval uses the same rows.")
+        note(_difference_text(result))
     show_list(rows, columns, output, none="Neither version has a metric.")
 
 
@@ -233,11 +233,11 @@ def _interval(row: ComparedModelMetric) -> str:
     return f"{row['low']:+.4f} to {row['high']:+.4f}" if "low" in row else ""
 
 
-def _difference_text(measured: ModelDifference) -> str:
-    """Whether two versions can be told apart, in a sentence."""
-    values = f"{score_text(measured['first'])} and {score_text(measured['second'])}"
-    verdict = "may be chance" if measured["mayBeChance"] else "is more than chance"
-    rows = f"{measured['metric']} on the same {measured['rows']:,} rows"
+def _difference_text(result: ModelDifference) -> str:
+    """Describes whether the difference between two versions is significant."""
+    values = f"{score_text(result['first'])} and {score_text(result['second'])}"
+    verdict = "may be chance" if result["mayBeChance"] else "is more than chance"
+    rows = f"{result['metric']} on the same {result['rows']:,} rows"
     return f"{rows}: {values}. The difference {verdict}."
 
 
@@ -282,7 +282,7 @@ def prune(
         int, typer.Option(min=1, help="Keep this many of the newest versions of each family.")
     ] = 10,
     older_than: Annotated[
-        str, typer.Option(metavar="TIME", help="Keep versions that are not older than this.")
+        str, typer.Option(metavar="TIME", help="Only prune versions older than this.")
     ] = "90d",
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only show what would be deleted.")
@@ -290,9 +290,9 @@ def prune(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Delete the packages of old versions that nothing needs.
+    """Delete the packages of old, unused versions.
 
-    Their records stay, with metrics and lineage.
+    Their metadata, metrics and lineage are retained.
     """
     with progress("find old versions"):
         data = here().prune_models(keep=keep, older_than=older_than, dry_run=True)
@@ -319,9 +319,9 @@ def prune(
 def promote(
     reference: Reference,
     alias: Annotated[str, typer.Option(help="The alias to move.")] = "champion",
-    reason: Annotated[str, typer.Option(help="The reason, for the record.")] = "",
+    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
     force: Annotated[
-        bool, typer.Option("--force", help="Promote a version that its gates held; needs --reason.")
+        bool, typer.Option("--force", help="Promote even if the gates failed. Requires --reason.")
     ] = False,
     output: OutputOption = Output.table,
 ) -> None:
@@ -330,27 +330,27 @@ def promote(
     Deployments that follow the alias move with it.
     """
     with usage():
-        done = here().promote(reference, alias, reason, force=force)
-    if done.get("nothingToDo"):
-        say(f"nothing to do: {alias} of {done['family']} is version {done['to']} already")
+        result = here().promote(reference, alias, reason, force=force)
+    if result.get("nothingToDo"):
+        say(f"nothing to do: {alias} of {result['family']} is already version {result['to']}")
         return
-    was = "nothing" if done["previous"] is None else f"version {done['previous']}"
-    text = f"{alias} of {done['family']} is version {done['to']} now (was {was})"
-    show_one(done, output, lambda: text)
-    for remark in done.get("remarks", ()):
+    previous = "nothing" if result["previous"] is None else f"version {result['previous']}"
+    text = f"{alias} of {result['family']} is now version {result['to']} (was {previous})"
+    show_one(result, output, lambda: text)
+    for remark in result.get("remarks", ()):
         note(f"warning: {remark}")
 
 
 @app.command()
 def rebuild(reference: Reference, output: OutputOption = Output.table) -> None:
-    """Train a version again from its recorded inputs.
+    """Retrain a version from its recorded inputs.
 
-    The result must be the same package; a lost package is stored again.
+    The result must be identical to the original package. A missing package is restored.
     """
     with usage():
-        done = here().rebuild(reference)
-    stored = "; its package was lost and is stored again" if done["restored"] else ""
-    show_one(done, output, lambda: f"{done['version']} is the same: {done['digest']}{stored}")
+        result = here().rebuild(reference)
+    stored = "; its missing package was restored" if result["restored"] else ""
+    show_one(result, output, lambda: f"{result['version']} is the same: {result['digest']}{stored}")
 
 
 @app.command()
@@ -358,23 +358,21 @@ def compress(
     reference: Reference,
     max_loss: Annotated[
         float | None,
-        typer.Option(
-            min=0, help="How much worse its metric may become; by default half a percent of it."
-        ),
+        typer.Option(min=0, help="Maximum loss in the primary metric. Default: 0.5% of its value."),
     ] = None,
     register: Annotated[
-        bool, typer.Option("--register", help="Make a new version of the variant that is picked.")
+        bool, typer.Option("--register", help="Register the selected variant as a new version.")
     ] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """Compare cheaper variants of a version, and pick one.
 
-    They are made from its recorded inputs: without columns that it can do without, as a small model
-    that learns its scores, and with smaller weights if it is a large network.
+    Variants are built from the recorded inputs by dropping unneeded columns, distilling into a
+    small model and, for large networks, shrinking the weights.
     """
     with usage():
-        done = here().compress(reference, max_loss=max_loss, register=register)
-    show_one(done, output, lambda: _variants_text(done))
+        result = here().compress(reference, max_loss=max_loss, register=register)
+    show_one(result, output, lambda: _variants_text(result))
 
 
 @app.command("import")
@@ -383,24 +381,24 @@ def import_model(
     file: Annotated[
         Path,
         typer.Argument(
-            help="A file of joblib, XGBoost, LightGBM, ONNX or PyTorch, MLflow's folder, an export."
+            help="A joblib, XGBoost, LightGBM, ONNX or PyTorch file, MLflow folder or Tondo export."
         ),
     ],
     project: Annotated[
         Path | None, typer.Option(help="The project with the family's model.py.")
     ] = None,
     promote: Annotated[
-        bool, typer.Option("--promote", help="Make it champion if it passes its gates.")
+        bool, typer.Option("--promote", help="Make the version champion if it passes its gates.")
     ] = False,
     fill: Annotated[
         str,
         typer.Option(
-            metavar="median|NUMBER", help="What an ONNX model reads for every missing number."
+            metavar="median|NUMBER", help="Fill value for an ONNX model's missing numeric inputs."
         ),
     ] = "",
     learned_until: Annotated[
         str,
-        typer.Option(metavar="TIME", help="The time of its newest training row."),
+        typer.Option(metavar="TIME", help="The time of the model's newest training row."),
     ] = "",
     trust: Annotated[
         list[str] | None,
@@ -411,21 +409,21 @@ def import_model(
     ] = "",
     classes: Annotated[
         str,
-        typer.Option(metavar="A,B,…", help="The family's classes in the order of the model's."),
+        typer.Option(metavar="A,B,…", help="The family's classes, in the model's output order."),
     ] = "",
     output: OutputOption = Output.table,
     model_output: Annotated[
         str,
         typer.Option(
-            metavar="NAME,…", help="The output to serve, or one for each part of the answer."
+            metavar="NAME,…", help="The output to serve, or one for each part of the prediction."
         ),
     ] = "",
 ) -> None:
-    """Register a model that was trained elsewhere.
+    """Register an externally trained model.
 
-    It is evaluated on the family's own test rows, unless it is a version that was exported.
+    The model is evaluated on the family's test rows, unless it is a Tondo export.
     """
-    done = here().import_model(
+    result = here().import_model(
         family,
         file,
         project=project,
@@ -437,7 +435,7 @@ def import_model(
         classes=[name.strip() for name in classes.split(",")] if classes else (),
         model_output=model_output,
     )
-    show_one(done, output, lambda: _import_text(done))
+    show_one(result, output, lambda: _import_text(result))
 
 
 @app.command("export")
@@ -447,11 +445,11 @@ def export_model(
     output: OutputOption = Output.table,
 ) -> None:
     """Write a version into one signed file, which another installation can import."""
-    done = here().export_model(reference, out)
-    family = done["version"].partition(":")[0]
-    there = f"tondo models import {family} {out.name} --trust {done['key']}"
-    text = f"{done['version']} is in {out} ({done['bytes'] / 1e6:,.1f} MB). To import it elsewhere:"
-    show_one(done, output, lambda: f"{text}\n{there}")
+    result = here().export_model(reference, out)
+    family = result["version"].partition(":")[0]
+    command = f"tondo models import {family} {out.name} --trust {result['key']}"
+    text = f"{result['version']} is in {out} ({result['bytes'] / 1e6:,.1f} MB). To import it, run:"
+    show_one(result, output, lambda: f"{text}\n{command}")
 
 
 @app.command()
@@ -462,47 +460,47 @@ def predict(
         str, typer.Option(metavar="FILE|lake.TABLE", help="The rows: keys, request fields, time.")
     ],
     out: Annotated[
-        str, typer.Option(metavar="FILE|lake.TABLE", help="Where rows and predictions go.")
+        str, typer.Option(metavar="FILE|lake.TABLE", help="Where to write the predictions.")
     ],
     time: Annotated[
         str, typer.Option(metavar="COLUMN", help="The rows' time column.")
     ] = "event_time",
     run_id: Annotated[str, typer.Option("--run", help="An id for this run.")] = "",
     part: Annotated[
-        str, typer.Option(metavar="query|item", help="Take the vectors of a side of two towers.")
+        str, typer.Option(metavar="query|item", help="Output one tower's embeddings instead.")
     ] = "",
     output: OutputOption = Output.table,
     written: Any = None,
 ) -> None:
     """Predict many rows with point-in-time features."""
-    about = {"time": time, "part": part, "run": run_id}
-    done = here().write_predictions(reference, spine, out, **about, **written)
-    for remark in done["remarks"]:
+    options = {"time": time, "part": part, "run": run_id}
+    result = here().write_predictions(reference, spine, out, **options, **written)
+    for remark in result["remarks"]:
         note(remark)
-    made_by = f"{done['family']}:{done['version']}"
-    place = done["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
-    text = f"{done['rows']:,} rows by {made_by} into {place} (run {done['run']})"
-    show_one(done, output, lambda: text)
+    version = f"{result['family']}:{result['version']}"
+    target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
+    text = f"{result['rows']:,} rows by {version} into {target} (run {result['run']})"
+    show_one(result, output, lambda: text)
 
 
 def _columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
-    """The columns of a list of versions; that of pruned ones only if there are some."""
+    """Returns the table columns, with PRUNED only if a version was pruned."""
     pruned: Columns[ListedModel] = {"PRUNED": lambda row: brief(row["prunedAt"])}
     return {**_COLUMNS, **(pruned if any(row["prunedAt"] for row in rows) else {})}
 
 
-def _import_text(done: TrainingResult | ImportedModel) -> str:
-    """What a model file became, or an exported version."""
-    if "origin" not in done:
-        return train_text(done)
-    origin = done["origin"]
-    was = f"{origin['version']} of {origin['key']}" if origin else "from here, and unchanged"
-    return f"{done['version']} is {was}"
+def _import_text(result: TrainingResult | ImportedModel) -> str:
+    """Formats the result of an import."""
+    if "origin" not in result:
+        return train_text(result)
+    origin = result["origin"]
+    source = f"{origin['version']} of {origin['key']}" if origin else "from here, and unchanged"
+    return f"{result['version']} is {source}"
 
 
-def _variants_text(done: CompressionResult) -> str:
-    """A table of the variants, and what was decided."""
-    head = ["VARIANT", done["metric"].upper(), "LOSS", "COLUMNS", "ROW µs", "IN BATCHES", "KB"]
+def _variants_text(result: CompressionResult) -> str:
+    """Formats the table of variants and the selection."""
+    head = ["VARIANT", result["metric"].upper(), "LOSS", "COLUMNS", "ROW µs", "IN BATCHES", "KB"]
     cells = [
         [
             row["variant"],
@@ -510,16 +508,16 @@ def _variants_text(done: CompressionResult) -> str:
             *(f"{row[name]:.1f}" for name in ("rowUs", "batchRowUs")),
             f"{row['bytes'] / 1e3:,.0f}",
         ]
-        for row in done["variants"]
+        for row in result["variants"]
     ]
     lines = [*aligned([head, *cells]), ""]
-    lines += [f"{name}: {why}" for name, why in done["notMade"].items()]
-    lines.append(done["why"])
-    original, *_ = done["variants"]
-    picked = next(row for row in done["variants"] if row["variant"] == done["picked"])
-    fewer = [name for name in picked["without"] if name not in original["without"]]
-    lines += [f"it does without {', '.join(fewer)}"] if fewer else []
-    lines += [train_text(done["registered"])] if done["registered"] else []
+    lines += [f"{name}: {why}" for name, why in result["notMade"].items()]
+    lines.append(result["why"])
+    original, *_ = result["variants"]
+    picked = next(row for row in result["variants"] if row["variant"] == result["picked"])
+    dropped = [name for name in picked["without"] if name not in original["without"]]
+    lines += [f"dropped columns: {', '.join(dropped)}"] if dropped else []
+    lines += [train_text(result["registered"])] if result["registered"] else []
     return "\n".join(lines)
 
 
@@ -531,24 +529,24 @@ _SHOWN_ELSEWHERE = (
 
 
 def _show_text(data: ModelDetails) -> str:
-    """The version's facts, then its metrics as a table; only YAML and JSON have the long lists."""
+    """Formats a version's metadata and metrics. Long lists appear only in YAML and JSON."""
     inputs = dict(data["inputs"])
     if "features" in inputs:
         inputs["features"] = f"{len(data['inputs']['features'])} of service {data['service']}"
     if "left_out" in inputs:
         inputs["left_out"] = left_out_text(data["inputs"]["left_out"])
-    shown = {k: v for k, v in data.items() if k not in _SHOWN_ELSEWHERE}
+    fields = {k: v for k, v in data.items() if k not in _SHOWN_ELSEWHERE}
     times = {name: brief(data[name]) for name in ("createdAt", "prunedAt") if data[name]}
-    shown |= {"inputs": inputs, **times}
+    fields |= {"inputs": inputs, **times}
     if data["evaluation"]:
-        shown["evaluation"] = f"tondo models report {data['family']}:{data['version']}"
+        fields["evaluation"] = f"tondo models report {data['family']}:{data['version']}"
     if "answer" in data:
-        shown["answer"] = _answer_text(**data["answer"])
-    return "\n".join([as_yaml(shown), "", *aligned(_metric_cells(data["metrics"]))])
+        fields["answer"] = _answer_text(**data["answer"])
+    return "\n".join([as_yaml(fields), "", *aligned(_metric_cells(data["metrics"]))])
 
 
 def _answer_text(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
-    """What a model answers, with the first of its names."""
+    """Formats a model's output type and its first few output names."""
     more = f" and {len(names) - _NAMES:,} more" if len(names) > _NAMES else ""
     parts = f"{width} numbers" if width else ", ".join(names[:_NAMES]) + more
     return f"{kind} ({parts})" if parts else kind
@@ -556,10 +554,10 @@ def _answer_text(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
 
 def _metric_cells(metrics: Sequence[ModelMetric]) -> list[list[str]]:
     names = list(dict.fromkeys(metric["name"] for metric in metrics))
-    places = list(dict.fromkeys((metric["split"], metric["segment"]) for metric in metrics))
+    keys = list(dict.fromkeys((metric["split"], metric["segment"]) for metric in metrics))
     values = {(m["split"], m["segment"], m["name"]): m["value"] for m in metrics}
     rows = [
-        [" ".join(part for part in place if part), *(cell(values.get((*place, n))) for n in names)]
-        for place in places
+        [" ".join(part for part in key if part), *(cell(values.get((*key, n))) for n in names)]
+        for key in keys
     ]
     return [["METRICS", *names], *rows]

@@ -1,4 +1,4 @@
-"""Model versions: found, compared, labelled and promoted."""
+"""Operations to search, compare, label and promote model versions."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ from tondo.training.trainers.estimators.pickled import is_pickle
 
 _WHO = "the control API"
 _AT_ONCE = 1_000
-"""Versions that are read at a time while those of other projects are left out."""
+"""The page size used when filtering versions by project access."""
 
 
 class Labels(BaseModel):
@@ -66,19 +66,19 @@ class Labels(BaseModel):
 
 
 class Move(BaseModel):
-    """The version that an alias is to point at."""
+    """The new target of an alias."""
 
     model_config = ConfigDict(extra="forbid")
 
     version: Annotated[int, Field(ge=1)]
     reason: str = ""
     force: Annotated[
-        bool, Field(description="Promote a version that its gates held; needs a reason.")
+        bool, Field(description="Promote even if the gates failed. Requires a reason.")
     ] = False
 
 
 class Pruning(BaseModel):
-    """Which packages to delete: those of versions that are old and not needed."""
+    """Criteria for deleting the packages of old, unused versions."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -92,7 +92,7 @@ class Prediction(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    rows: str = sent_file(description="The id of a file.")
+    rows: str = sent_file(description="The ID of an uploaded file.")
     written: Written = Written()
     time: str = "event_time"
     part: Literal["", "query", "item"] = ""
@@ -101,7 +101,7 @@ class Prediction(BaseModel):
 
 
 class Compression(BaseModel):
-    """How much of its metric a variant may lose, and whether it becomes a version."""
+    """The maximum metric loss, and whether to register the selected variant."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -110,13 +110,13 @@ class Compression(BaseModel):
 
 
 class Import(BaseModel):
-    """A model file from elsewhere; see ``tondo models import``."""
+    """An external model file to import; see ``tondo models import``."""
 
     model_config = ConfigDict(extra="forbid")
 
-    file: str = sent_file(description="The id of a file.")
+    file: str = sent_file(description="The ID of an uploaded file.")
     code: str = sent_file(
-        "", description="The id of a .tar.gz file with the family's project, if it is sent."
+        "", description="The ID of an uploaded .tar.gz of the family's project, if any."
     )
     promote: bool = False
     fill: str = ""
@@ -136,10 +136,10 @@ def search(
         Field(max_length=50, description="Such as `auc>0.7`, `team=eta` or `alias=champion`."),
     ] = None,
     sort: str = "",
-    after: Annotated[str, Field(description="The last version of the page before.")] = "",
+    after: Annotated[str, Field(description="The last version of the previous page.")] = "",
     limit: Annotated[int, Field(ge=1, le=10_000)] = 50,
 ) -> list[ModelSearchHit]:
-    """The model versions for which all conditions hold, the newest or the best first."""
+    """Returns the model versions that match all conditions, newest or best first."""
     conditions = condition or ()
     if after:
         seen(who, platform, {"reference": after})
@@ -157,7 +157,7 @@ def search(
 
 @operation("GET", "/versions", Role.VIEWER, Scope.CHOSEN)
 def versions(platform: Platform, who: Identity, family: str = "") -> list[ListedModel]:
-    """Every model version, or those of a family, by family and number."""
+    """Lists model versions by family and number, optionally for one family."""
     if family:
         seen(who, platform, {"family": family})
     families = families_in(platform)
@@ -168,7 +168,7 @@ def versions(platform: Platform, who: Identity, family: str = "") -> list[Listed
 
 @operation("GET", "/models/{reference}", Role.VIEWER)
 def show(platform: Platform, reference: str) -> ModelDetails:
-    """Everything about one version, named ``FAMILY[:VERSION|@ALIAS]``."""
+    """Returns the details of the version ``FAMILY[:VERSION|@ALIAS]``."""
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
         return models.describe(platform, gallery, version)
@@ -176,14 +176,14 @@ def show(platform: Platform, reference: str) -> ModelDetails:
 
 @operation("GET", "/models/{reference}/lineage", Role.VIEWER)
 def lineage(platform: Platform, reference: str) -> ModelLineage:
-    """What a version was made from, and which versions were made from it."""
+    """Returns a version's inputs and the versions derived from it."""
     with platform.gallery() as gallery:
         return lineage_of(gallery, find_version(gallery, reference))
 
 
 @operation("GET", "/models/{reference}/comparison/{other}", Role.VIEWER)
 def compare(platform: Platform, reference: str, other: str) -> list[ComparedModelMetric]:
-    """The metrics of two versions side by side."""
+    """Returns the metrics of two versions side by side."""
     with platform.gallery() as gallery:
         first, second = (find_version(gallery, each) for each in (reference, other))
     return models.compare(first, second)
@@ -191,14 +191,14 @@ def compare(platform: Platform, reference: str, other: str) -> list[ComparedMode
 
 @operation("POST", "/models/{reference}/differences/{other}", Role.DEVELOPER, changes=False)
 def difference(platform: Platform, reference: str, other: str, advance: Advance) -> ModelDifference:
-    """The primary metric of two versions on the same rows, and whether they can be told apart."""
+    """Compares two versions' primary metric on the same rows, and tests significance."""
     versions = _version(platform, reference), _version(platform, other)
     return measure_difference(platform, *versions, advance)
 
 
 @operation("PATCH", "/models/{reference}/labels", Role.DEVELOPER)
 def label(platform: Platform, reference: str, request: Labels) -> ModelLabels:
-    """Sets and removes labels of a version; returns all that it has now."""
+    """Sets or removes a version's labels, and returns all of its labels."""
     return models.label(platform, reference, request.labels, _WHO)
 
 
@@ -206,9 +206,9 @@ def label(platform: Platform, reference: str, request: Labels) -> ModelLabels:
 def aliases(
     platform: Platform,
     family: str,
-    at: Annotated[str, Field(description="Only where each alias pointed at this time.")] = "",
+    at: Annotated[str, Field(description="Return the alias targets as of this time.")] = "",
 ) -> list[ListedAliasMove] | list[AliasAtTime]:
-    """How the aliases of a family moved between versions."""
+    """Returns a family's alias history."""
     with platform.gallery() as gallery:
         check_family(gallery, family)
         moves = gallery.history(family)
@@ -224,11 +224,11 @@ def promote(platform: Platform, family: str, alias: str, request: Move) -> Model
 
 @operation("POST", "/models/prune", Role.OPERATOR, noted="Platform")
 def prune_models(platform: Platform, request: Pruning) -> ModelPruningResult:
-    """Deletes the packages of old versions that nothing needs; their records stay."""
-    planned = plan_pruning(platform, request.keep, read_duration(request.older_than))
-    result = planned.data()
+    """Deletes the packages of old, unused versions, but retains their metadata."""
+    plan = plan_pruning(platform, request.keep, read_duration(request.older_than))
+    result = plan.data()
     if not request.dry_run:
-        result["freed"] = prune(platform, planned, _WHO)
+        result["freed"] = prune(platform, plan, _WHO)
     return result
 
 
@@ -236,10 +236,10 @@ def prune_models(platform: Platform, request: Pruning) -> ModelPruningResult:
 def report(
     platform: Platform,
     reference: str,
-    false_alarm: Annotated[float, Field(ge=0, description="What a false alarm costs.")] = 1.0,
-    miss: Annotated[float, Field(ge=0, description="What a missed case costs.")] = 1.0,
+    false_alarm: Annotated[float, Field(ge=0, description="Cost of a false positive.")] = 1.0,
+    miss: Annotated[float, Field(ge=0, description="Cost of a false negative.")] = 1.0,
 ) -> Page:
-    """The evaluation of a version as a page."""
+    """Returns a version's evaluation report as HTML."""
     with TemporaryDirectory() as folder:
         out, costs = Path(folder) / "report.html", Costs(false_alarm, miss)
         return Page(models.page_of(platform, _version(platform, reference), out, costs).read_text())
@@ -254,7 +254,7 @@ def predict_rows(
     advance: Advance,
     out: NewFile,
 ) -> BatchPredictionResult:
-    """Predicts rows with the features as of their times; the result is a file."""
+    """Writes batch predictions to a file, using point-in-time features."""
     version = _version(platform, reference)
     return predict_in_batches(
         platform,
@@ -272,7 +272,7 @@ def predict_rows(
 
 @operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER)
 def rebuild(platform: Platform, reference: str, advance: Advance) -> RebuiltModel:
-    """Trains a version again from its recorded inputs; the result must be the same package."""
+    """Retrains a version from its recorded inputs and checks that the package is identical."""
     return rebuild_version(platform, _version(platform, reference), advance)
 
 
@@ -296,14 +296,14 @@ def export(platform: Platform, reference: str, advance: Advance, out: NewFile) -
 def import_model(
     platform: Platform, who: Identity, family: str, request: Import, advance: Advance
 ) -> TrainingResult | ImportedModel:
-    """Registers a model that was trained elsewhere, after evaluating it on the family's rows."""
-    home, place = families_in(platform).get(family, EVERYWHERE), Path(request.code).parent
+    """Evaluates an externally trained model on the family's test rows, and registers it."""
+    project, folder = families_in(platform).get(family, EVERYWHERE), Path(request.code).parent
     if request.promote:
-        refuse_without(who, Role.OWNER, home)
-    if is_pickle(Path(request.file)) and who.name:  # it can do what code can
-        refuse_code(platform.settings, who, home)
+        refuse_without(who, Role.OWNER, project)
+    if is_pickle(Path(request.file)) and who.name:  # a pickle can run arbitrary code
+        refuse_code(platform.settings, who, project)
     code = request.code and project_in(
-        platform.settings, who, request.code, place / "project", home
+        platform.settings, who, request.code, folder / "project", project
     )
     run = RunRequest(
         family,

@@ -70,7 +70,7 @@ class ModelSources(_Provenance):
 
 
 class ModelLineage(TypedDict):
-    """What a version was made from, and the versions that were made from it."""
+    """A version's inputs and the versions derived from it."""
 
     version: str
     madeFrom: ModelSources
@@ -107,7 +107,7 @@ class ModelCode(ModelClass, TypedDict):
 
 
 class ModelExtras(TypedDict, total=False):
-    """What a version's package, evaluation and tables add to its record."""
+    """Optional details from a version's package, evaluation and input tables."""
 
     trainingRemarks: list[str]
     changedTables: list[str]
@@ -210,7 +210,7 @@ class ModelPruningResult(TypedDict):
 
 
 class BatchPredictionResult(TypedDict):
-    """Where batch predictions were written, and the version and table snapshots behind them."""
+    """The output location, model version and table snapshots of a batch prediction."""
 
     out: str
     rows: int

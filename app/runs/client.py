@@ -43,11 +43,17 @@ class RunMethods(Calls):
         sample: str = "",
         **settings: Any,
     ) -> FinishedRun:
-        """Trains a model and registers the version. Raises the reason if it fails.
+        """Trains a model and registers a new version. Raises the run's error on failure.
 
-        ``settings`` are parameters of the run, such as ``max_depth=4``. With a ``sample`` of the
-        rows, such as ``1%``, no version is registered. ``local`` trains in this process, and False
-        as a Ray job; by default, that depends on the amount of data.
+        Args:
+            model: The model family.
+            project: The project directory. Defaults to the applied code.
+            promote: Make the version champion if it passes its gates.
+            local: True trains in this process, False as a Ray job. The default depends on data
+                size.
+            why: The reason, for the audit log.
+            sample: Train on a sample, such as ``1%``, without registering a version.
+            settings: Training parameters, such as ``max_depth=4``.
         """
         request = {"promote": promote, "why": why, "sample": sample, "settings": as_texts(settings)}
         return self._trained(model, request, project, local)
@@ -68,9 +74,19 @@ class RunMethods(Calls):
         why: str = "",
         **ranges: Any,
     ) -> FinishedRun:
-        """Finds the best hyperparameters of a model, and trains and registers it with them.
+        """Tunes a model's hyperparameters, then trains and registers the best model.
 
-        ``ranges`` say what to try, such as ``max_depth="2..8"``; by default, the model does.
+        See ``train`` for ``project``, ``promote``, ``local`` and ``why``.
+
+        Args:
+            model: The model family.
+            trials: The number of trials.
+            method: ``tpe``, ``random`` or ``pbt``.
+            asha: Stop unpromising trials early.
+            max_time: A time limit, such as ``2h``.
+            max_cost: A cost limit, based on the prices in the settings.
+            resume: Resume the last search with its original options.
+            ranges: The search space, such as ``max_depth="2..8"``. Defaults to the model's ranges.
         """
         search = {"trials": trials, "method": method, "asha": asha, "resume": resume}
         search |= {"maxTime": length_text(max_time), "maxCost": max_cost}
@@ -80,10 +96,13 @@ class RunMethods(Calls):
     def start_training(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
-        """Starts a run as a Ray job, given the other fields of ``POST /runs``; returns its id.
+        """Starts a training run as a Ray job and returns its ID.
 
-        It trains the code in ``project``, else the code on the platform's machine, else that in the
-        current folder.
+        Args:
+            model: The model family.
+            request: The remaining fields of ``POST /runs``.
+            project: The project directory. Defaults to the platform's code, or else the current
+                directory.
         """
         body = {**request, "family": model}
         with self._audit_failure("", model, "train"):
@@ -93,7 +112,7 @@ class RunMethods(Calls):
 
     @abstractmethod
     def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
-        """Waits for a run that was started, and returns it. Raises the reason if it failed."""
+        """Waits for a run to finish and returns it. Raises the run's error on failure."""
 
     @abstractmethod
     def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
@@ -111,13 +130,13 @@ class RunMethods(Calls):
         advance: Advance = no_progress,
     ) -> FinishedRun:
         """Trains in this process, given the other fields of the route ``POST /runs``."""
-        what = "the data is elsewhere, so no model can be trained in this process"
-        raise Usage(what, "Train it there: leave out local.")
+        what = "the data is remote, so the model cannot be trained in this process"
+        raise Usage(what, "Remove the local option to train on the platform.")
 
     def _why_here(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
-        """Why ``train`` would train in this process; empty if it starts a Ray job."""
+        """Returns the reason to train in this process, or "" to use a Ray job."""
         return ""
 
     def _warn_of_other_code(self, model: str, project: str | Path | None) -> None:
@@ -183,7 +202,7 @@ class RunMethods(Calls):
             raise
 
     def _ended(self, run: RunDetails) -> FinishedRun:
-        """A run with its result on the same level. Raises the reason if it failed."""
+        """Merges a run with its result. Raises the run's error if it failed."""
         from tondo.app.catalog.run_status import CANCELLED, FAILED
         from tondo.app.installation.jobs.files import error_of
 
@@ -196,11 +215,11 @@ class RunMethods(Calls):
         return as_result(finished)
 
     def runs(self, family: str = "", limit: int = 100) -> Listing[ListedRun]:
-        """Training runs, the newest first."""
+        """Lists training runs, newest first."""
         return Listing(self._do(operations.list_runs, family=family, limit=limit))
 
     def run(self, name: str) -> RunDetails:
-        """Everything about a run, which the end of its name or its version may stand for."""
+        """Returns a run's details. ``name`` is its ID, an ID suffix or its model version."""
         return as_result(self._do(operations.show_run, run=name))
 
     def follow_run(self, name: str, advance: Advance = no_progress) -> RunDetails:

@@ -31,7 +31,7 @@ from tondo.training.tuning.space import read_space
 
 
 class Search(BaseModel):
-    """How to look for the best settings; see ``tondo tune``."""
+    """Hyperparameter search options; see ``tondo tune``."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -40,7 +40,7 @@ class Search(BaseModel):
     asha: bool = False
     max_time: Annotated[str | None, Field(alias="maxTime")] = None
     max_cost: Annotated[float | None, Field(alias="maxCost", ge=0)] = None
-    resume: Annotated[bool, Field(description="Resume the last one with its original options.")] = (
+    resume: Annotated[bool, Field(description="Resume the last search with the same options.")] = (
         False
     )
 
@@ -55,11 +55,11 @@ class Training(BaseModel):
     promote: bool = False
     why: str = ""
     code: str = sent_file(
-        "", description="The id of a .tar.gz file with the model's project, if it is sent."
+        "", description="The ID of an uploaded .tar.gz of the model's project, if any."
     )
-    first: Annotated[str, Field(alias="from", description="The first step to run anew.")] = ""
+    first: Annotated[str, Field(alias="from", description="The first step to rerun.")] = ""
     last: Annotated[str, Field(alias="to", description="The last step to run.")] = ""
-    sample: Annotated[str, Field(description="Such as `1%`; then no version is registered.")] = ""
+    sample: Annotated[str, Field(description="Sample size, e.g. `1%`. Skips registration.")] = ""
     if_new: Annotated[bool, Field(alias="ifNew")] = False
     run: Annotated[
         str, Field(pattern=r"^([\w][\w.-]{0,200})?$", description="An id for the run.")
@@ -71,7 +71,7 @@ class Training(BaseModel):
     ] = False
 
     def for_family(self, family: str, project: Path | None, by: str = "") -> RunRequest:
-        """The request for a family's stored name. Raises Usage."""
+        """Builds a run request for a family's stored name. Raises Usage."""
         settings = {name: str(value) for name, value in self.settings.items()}
         with usage():
             space, fixed = ({}, settings) if self.search is None else read_space(settings)
@@ -92,9 +92,9 @@ class Training(BaseModel):
     def _search(self, space: Mapping[str, str]) -> SearchPlan | None:
         if (search := self.search) is None:
             return None
-        longest = None if search.max_time is None else read_duration(search.max_time)
+        max_time = None if search.max_time is None else read_duration(search.max_time)
         return SearchPlan(
-            space, search.trials, search.method, search.asha, longest, search.max_cost
+            space, search.trials, search.method, search.asha, max_time, search.max_cost
         )
 
 
@@ -105,7 +105,7 @@ def list_runs(
     family: str = "",
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
 ) -> list[ListedRun]:
-    """Training runs, the newest first."""
+    """Lists training runs, newest first."""
     families = families_in(platform)
 
     def is_listed(run: Resource) -> bool:
@@ -117,13 +117,13 @@ def list_runs(
 
 @operation("GET", "/runs/{run}", Role.VIEWER)
 def show_run(platform: Platform, run: str) -> RunDetails:
-    """Everything about one run."""
+    """Returns a run's details."""
     return runs.describe(platform, runs.find_run(platform, run))
 
 
 @operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
 def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
-    """Starts to train a model, with the code on the platform's machine or that the caller sends."""
+    """Starts a training run, using uploaded code or the code on the platform's machine."""
     if not who.name and request.code and Path(request.code).is_dir():
         # A local user names a project folder, whose model need not be applied.
         run = request_of(platform, request, request.family)
@@ -161,30 +161,30 @@ def _authorized_family(platform: Platform, who: Identity, request: Training) -> 
 def request_of(
     platform: Platform, request: Training, family: str, project: Path | None = None
 ) -> RunRequest:
-    """The request with the id of its run; a resumed search keeps its id."""
+    """Builds a run request and assigns its ID. A resumed search reuses its ID."""
     run = request.for_family(family, project)
     if request.search is not None and request.search.resume:
         with usage():
             return training.resumed_search(platform, run)
     if request.run and (platform.home.training / request.run).exists():
-        raise Conflict(f"there is a run {request.run} already", "Choose another id.")
+        raise Conflict(f"run {request.run} already exists", "Choose another id.")
     return replace(run, run_id=request.run or new_run_id(family))
 
 
-def _project_of(platform: Platform, who: Identity, run: RunRequest, sent: str) -> Path:
-    """The project folder with a model's code; what was ``sent`` is unpacked for the run."""
+def _project_of(platform: Platform, who: Identity, run: RunRequest, archive: str) -> Path:
+    """Returns the model's project folder, unpacking the upload ``archive`` if there is one."""
     with platform.catalog() as catalog:
         family = catalog.get("ModelFamily", run.family).resource
     latest = latest_sent(platform, family.name)
-    if sent:
-        instead = ""
+    if archive:
+        alternative = ""
         if family.origin or latest:
-            instead = (
+            alternative = (
                 "To train with the code that the platform already has, run this outside the "
                 f"project's folder: tondo train {family.name}"
             )
         folder = sent_to(platform.home, run.run_id)
-        return project_in(platform.settings, who, sent, folder, family.project, instead)
+        return project_in(platform.settings, who, archive, folder, family.project, alternative)
     if family.origin:
         return project_of(Path(family.origin))
     if latest is not None:
@@ -193,8 +193,8 @@ def _project_of(platform: Platform, who: Identity, run: RunRequest, sent: str) -
     try:
         refuse_code(platform.settings, who, family.project)
     except Forbidden as refusal:
-        raise NotFound(f"{what}, and you may not send it", refusal.hint) from None
-    raise NotFound(what, "Run tondo train in the folder of its project, which sends it.")
+        raise NotFound(f"{what}, and you lack permission to send it", refusal.hint) from None
+    raise NotFound(what, "Run tondo train in the project's folder to upload the code.")
 
 
 @operation("DELETE", "/runs/{run}", Role.DEVELOPER, noted="Run")

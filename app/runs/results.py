@@ -54,7 +54,7 @@ class ListedRun(RunState, RunCosts):
 
 
 class TrainingDetails(TypedDict, total=False):
-    """The parts of a result that depend on how far the training got, and on its release."""
+    """Optional result fields, which depend on the completed steps and the Tondo release."""
 
     digest: str
     baselines: dict[str, float | None]

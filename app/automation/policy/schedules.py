@@ -1,4 +1,4 @@
-"""Decides when a schedule trains its model, and gives the reason: pure functions."""
+"""Pure functions that decide when and why a schedule trains its model."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from tondo.app.times import written
 from tondo.features.durations import MINUTE
 
 LATE = 10 * MINUTE
-"""A run that begins this long after its time has missed it."""
+"""A run counts as missed once it is this late."""
 
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """Begin a run now."""
+    """The decision to start a run now."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """Leave out a time that was missed."""
+    """The decision to skip a missed run."""
 
     why: str
 
@@ -39,42 +39,42 @@ Decision = Begin | Skip | Wait
 
 
 def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) -> Decision:
-    """Decides on the next time of the schedule's cron expression, ``due`` (UTC µs).
+    """Decides whether to start the run scheduled for ``due`` (UTC µs).
 
-    ``running`` is the schedule's run that has not ended: there is never a second one beside it.
+    ``running`` names the schedule's active run, if any. A schedule's runs never overlap.
     """
     if running:
-        return Wait(f"run {running} has not ended")
+        return Wait(f"run {running} has not finished")
     if due is None:
         return Wait("it has no fixed times")
     if now < due:
-        return Wait(f"the next time is {written(due)}")
+        return Wait(f"the next run is at {written(due)}")
     last = latest_time(spec.cron, spec.timezone, due, now)
     if now - last < LATE:
         return Begin(f"it was due at {written(last)}")
-    missed = f"the time {written(last)} was missed"
+    missed = f"the run at {written(last)} was missed"
     if spec.missed == "skip":
-        return Skip(f"{missed}; the schedule skips such times")
+        return Skip(f"{missed}; the schedule skips missed runs")
     return Begin(f"{missed}, so it runs now")
 
 
 def decide_by_changes(
     spec: ScheduleSpec,
-    began: int | None,
+    last_started: int | None,
     changes: Mapping[str, int],
     now: int,
-    learned: int | None = None,
+    last_trained: int | None = None,
 ) -> Decision:
-    """Decides on changes since the schedule's last run began; times are UTC µs.
+    """Decides whether changed inputs call for a new run. Times are UTC µs.
 
-    ``changes`` says when each table or model that the schedule watches last changed, ``learned``
-    when the last run began that was not killed.
+    ``changes`` maps watched tables and models to change times. ``last_started`` is the start of the
+    latest run, and ``last_trained`` is the start of the latest run that was not killed.
     """
-    if began is None:
+    if last_started is None:
         return Begin("it has not trained yet")
-    fresh = [name for name, at in changes.items() if learned is None or at > learned]
+    fresh = [name for name, at in changes.items() if last_trained is None or at > last_trained]
     if not fresh:
         return Wait("nothing has changed since the last run")
-    if now < began + spec.cool_down:
-        return Wait(f"cooling down until {written(began + spec.cool_down)}")
+    if now < last_started + spec.cool_down:
+        return Wait(f"cooling down until {written(last_started + spec.cool_down)}")
     return Begin(f"{', '.join(fresh)} changed")

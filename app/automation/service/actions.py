@@ -1,7 +1,7 @@
-"""Carries out what rules decide, by the commands that people use and through the same gates.
+"""Executes rule actions through the same commands and gates as manual changes.
 
-After a kill, an action may be asked for again. Whatever the rule changed since its decision then
-counts as done, even if somebody has changed it back.
+An action may be retried after a crash. Any change that the rule made since its decision then counts
+as done, even if someone has reverted it.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of
 
 Train = Callable[[RunRequest], None]
-"""Starts a training, unless its job has begun."""
+"""Starts a training run, unless its job has already started."""
 
 
 @dataclass(frozen=True, slots=True)
 class Actions:
-    """Does what a rule decided. ``is_heard`` says whether alerts have a receiver."""
+    """Executes rule actions. ``is_heard`` is true if alerts have a receiver."""
 
     catalog: Catalog
     gallery: Registry
@@ -43,15 +43,15 @@ class Actions:
     is_heard: bool
 
     def __call__(self, rule: Resource, firing: Firing) -> str:
-        """Acts, unless that is done; returns what was done."""
-        does = {
+        """Executes the action idempotently and returns a summary."""
+        handlers = {
             "alert": self._alert,
             "deploy": self._deploy,
             "promote": self._promote,
             "retire": self._retire,
             "retrain": self._retrain,
         }
-        return does[firing.then](rule, firing)
+        return handlers[firing.then](rule, firing)
 
     def _alert(self, rule: Resource, firing: Firing) -> str:
         hint = f"Run: tondo why {rule.address}"
@@ -69,41 +69,41 @@ class Actions:
         return f"{firing.run} was started"
 
     def _promote(self, rule: Resource, firing: Firing) -> str:
-        done = f"it is now {firing.alias}"
+        summary = f"it is now {firing.alias}"
         moves = self.gallery.entries(after=firing.moves)
         if any((move.actor, move.action) == (rule.address, "move_alias") for move in moves):
-            return done
+            return summary
         version = self.gallery.get(firing.family, firing.version)
         current = aliases_of(self.gallery.history(firing.family)).get(firing.alias)
         if current == firing.version:
-            return f"it was {firing.alias} already"
+            return f"it was already {firing.alias}"
         if current is not None and current > firing.version:
             raise Conflict(f"version {current}, which is newer, is {firing.alias}")
         self._refuse_taken_back(firing, firing.alias)
         if firing.alias == CHAMPION:
             self._refuse_unproved(version)
-        about = {"actor": rule.address, "reason": firing.why}
-        self.gallery.move_alias(firing.family, firing.alias, firing.version, current, **about)
+        audit = {"actor": rule.address, "reason": firing.why}
+        self.gallery.move_alias(firing.family, firing.alias, firing.version, current, **audit)
         replaced = [current] if firing.alias == CHAMPION and current is not None else []
-        return self._with_warnings(done, version, replaced)
+        return self._with_warnings(summary, version, replaced)
 
     def _deploy(self, rule: Resource, firing: Firing) -> str:
-        """Sets the version of the deployments that name one by its number."""
+        """Updates the deployments that are pinned to a version number."""
         deployments = self._deployments(rule, firing)
         references = {each.address: reference_of(each.spec["version"]) for each in deployments}
         numbers = {name: number for name, number in references.items() if isinstance(number, int)}
         pinned = [each for each in deployments if each.address in numbers]
         if not pinned:
             raise Conflict(
-                f"no deployment of {firing.family} names a version by its number",
-                "Set version: NUMBER in one. Those that follow an alias need then: promote.",
+                f"no deployment of {firing.family} is pinned to a version number",
+                "Set version: NUMBER in a deployment, or use then: promote to move an alias.",
             )
         older = [each for each in pinned if numbers[each.address] < firing.version]
         due = [each for each in older if not self._had(each, firing)]
         if older and not due:
             raise Conflict(
-                f"{_listed(older)} had this version, and went back to an older one",
-                "If it is good, set its number there.",
+                f"{_listed(older)} was reverted from this version to an older one",
+                "To deploy it anyway, set the version number in the deployment.",
             )
         self._refuse_taken_back(firing, CHAMPION)
         self._refuse_unproved(self.gallery.get(firing.family, firing.version))
@@ -111,24 +111,26 @@ class Actions:
             return f"{_listed(pinned)} has this version or a newer one"
         changed = [replace(each, spec={**each.spec, "version": firing.version}) for each in due]
         self.commands.apply(**apply_arguments(changed, []), actor=rule.address, reason=firing.why)
-        done, replaced = f"{_listed(due)} has this version now", [numbers[d.address] for d in due]
-        return self._with_warnings(done, self.gallery.get(firing.family, firing.version), replaced)
+        text, replaced = f"{_listed(due)} has this version now", [numbers[d.address] for d in due]
+        return self._with_warnings(text, self.gallery.get(firing.family, firing.version), replaced)
 
-    def _with_warnings(self, done: str, version: ModelVersion, replaced: Iterable[int]) -> str:
+    def _with_warnings(self, summary: str, version: ModelVersion, replaced: Iterable[int]) -> str:
         """Adds a warning for each replaced version that the new one was not compared with."""
-        texts = [done]
+        messages = [summary]
         for number in sorted(set(replaced)):
             with suppress(NotFound):  # a deployment may name a version that does not exist
-                texts.append(replacement_warning(version, self.gallery.get(version.family, number)))
-        return "; warning: ".join(filter(None, texts))
+                messages.append(
+                    replacement_warning(version, self.gallery.get(version.family, number))
+                )
+        return "; warning: ".join(filter(None, messages))
 
     def _retire(self, rule: Resource, firing: Firing) -> str:
         """Deletes the deployments of the family."""
         deployments = self._deployments(rule, firing)
-        left = [each for each in deployments if not self._has_retired(rule, firing, each)]
-        addresses = [(each.kind, each.name) for each in left]
+        targets = [each for each in deployments if not self._has_retired(rule, firing, each)]
+        addresses = [(each.kind, each.name) for each in targets]
         self.commands.delete_all(addresses, rule.address, firing.why)
-        return f"{_listed(left) or 'no deployment'} was deleted"
+        return f"{_listed(targets) or 'no deployment'} was deleted"
 
     def _refuse_taken_back(self, firing: Firing, alias: str) -> None:
         """Raises Conflict if the alias went from the version to an older one, or was removed."""
@@ -137,23 +139,23 @@ class Actions:
         if last and last.to != firing.version and (last.to or 0) < firing.version:
             raise Conflict(
                 f"{last.actor or 'somebody'} took {alias} back from it",
-                f"If it is good: tondo models promote {firing.about} --alias {alias}",
+                f"To promote it anyway: tondo models promote {firing.about} --alias {alias}",
             )
 
     def _refuse_unproved(self, version: ModelVersion) -> None:
         """Raises Conflict for a version that was never champion, and has passed no gates here."""
         if was_champion(self.gallery, version):
             return
-        promote = f"If it is good: tondo models promote {version.name}"
+        promote = f"To promote it anyway: tondo models promote {version.name}"
         if why := held_by(self.catalog, version):
             raise Conflict(f"its gates held it: {why}", f"{promote} --force --reason TEXT")
         if version.lineage.origin:
             raise Conflict("it was imported, and no gates have compared it here", promote)
 
     def _deployments(self, rule: Resource, firing: Firing) -> list[Resource]:
-        """The deployments of the family, for a rule of a project only those there.
+        """Returns the family's deployments, limited to the rule's project if it has one.
 
-        If it names a family of another project, they include the ones in that project.
+        If the family belongs to another project, that project's deployments are included.
         """
         stored = self.catalog.list("Deployment")
         of_family = [s.resource for s in stored if s.resource.spec["family"] == firing.family]
@@ -164,7 +166,7 @@ class Actions:
         return [each for each in of_family if each.project in projects]
 
     def _had(self, deployment: Resource, firing: Firing) -> bool:
-        """Whether a deployment named the version before."""
+        """Returns whether a deployment was previously pinned to the version."""
         specs = [e.was.spec for e in self.catalog.events("Deployment", deployment.name) if e.was]
         named = [(spec["family"], reference_of(spec["version"])) for spec in specs]
         return (firing.family, firing.version) in named

@@ -1,4 +1,4 @@
-"""Trains for past times of a schedule, as if it had existed then."""
+"""Backfills a schedule by training for each of its past occurrences."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tondo.training.splits import RollingSplit
 
 @dataclass(frozen=True, slots=True)
 class Backfill:
-    """The times (UTC µs) of a schedule to train for."""
+    """A backfill plan: the scheduled times (UTC µs) to train for."""
 
     platform: Platform
     schedule: str
@@ -28,7 +28,7 @@ class Backfill:
     times: tuple[int, ...]
 
     def train(self, moment: int, advance: Advance) -> ScheduleBackfillRun:
-        """Trains for one time; a failure is part of the answer, so that the others follow."""
+        """Trains for one scheduled time. Failures are returned, so later runs continue."""
         settings = {name: str(value) for name, value in self.spec.settings.items()}
         request = RunRequest(
             self.spec.family,
@@ -50,29 +50,30 @@ class Backfill:
 
 
 def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> Backfill:
-    """The schedule's times in a span. Raises BadInput if there are none, or all would be alike.
+    """Plans a backfill of the schedule over a time range.
 
-    Raises Conflict while a run of the schedule goes on, as there is never a second one beside it.
+    Raises BadInput if the schedule is never due in the range, or all runs would be identical.
+    Raises Conflict if the schedule has an active run, because its runs must not overlap.
     """
     with platform.catalog() as catalog:
         spec = ScheduleSpec.model_validate(catalog.get("Schedule", schedule).resource.spec)
         running = catalog.in_phase("Run", *OPEN)
     if spec.view:
         hint = f"Run: tondo features materialize {spec.view}"
-        raise BadInput(f"Schedule/{schedule} trains no model", hint)
+        raise BadInput(f"Schedule/{schedule} does not train a model", hint)
     for run in running:
         is_of_family = run.resource.spec["model"] == spec.family  # any caller can set why
         if is_of_family and run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
             name = run.resource.name
-            hint = f"Wait for its end: tondo runs follow {name}"
-            raise Conflict(f"{name}, a run of this schedule, has not ended", hint)
+            hint = f"Wait for it to finish: tondo runs follow {name}"
+            raise Conflict(f"{name}, a run of this schedule, has not finished", hint)
     times = times_between(spec.cron, spec.timezone, *span) if spec.cron else []
     if not times:
-        raise BadInput(f"Schedule/{schedule} has no time in this range", "Its cron field has them.")
+        raise BadInput(f"Schedule/{schedule} is never due in this range", "Check its cron field.")
     split = own_model(platform, model_file(platform, spec.family)).split
     if not isinstance(split, RollingSplit):
         raise BadInput(
-            f"{spec.family} learns from the same periods at any time",
-            "Give it a RollingSplit, whose periods move with the time of the run.",
+            f"{spec.family} has no rolling split, so every run would train on the same data",
+            "Use a RollingSplit, whose periods move with the time of the run.",
         )
     return Backfill(platform, schedule, spec, tuple(times))

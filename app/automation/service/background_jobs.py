@@ -1,4 +1,4 @@
-"""Follows the jobs that the control loop starts, and retries those that fail."""
+"""Tracks the control loop's background jobs and retries failures."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ class Jobs(Protocol):
         """Starts a job, unless one of its kind is running; returns whether it did."""
 
     def outcome(self, kind: str, subject: str) -> Outcome | None:
-        """How the last such job ended; None if it has not."""
+        """Returns the latest matching job's outcome, or None if it is still running."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackgroundJobs:
-    """Starts jobs, and follows each until it succeeds or is no longer needed."""
+    """Starts jobs and tracks them until they succeed or are no longer needed."""
 
     platform: Platform
     catalog: Catalog
@@ -51,12 +51,12 @@ class BackgroundJobs:
     def start(self, kind: JobKind, subject: str = "") -> bool:
         """Starts a job, unless one of its kind is running; returns whether it did."""
         home, work = self.platform.home, JOB_KINDS[kind]
-        known = (
+        matches = (
             each for each in read_records(home) if (each.kind, each.subject) == (kind, subject)
         )
-        earlier = next(known, None)
+        previous = next(matches, None)
         # Ray forgets how the previous job ended when the next one takes its name.
-        record = (earlier and self._updated(earlier)) or JobRecord(kind, subject)
+        record = (previous and self._updated(previous)) or JobRecord(kind, subject)
         command = [word.format(subject) for word in work.command.split()]
         if not self.jobs.start(kind, work.name.format(subject), command):
             return False
@@ -64,7 +64,7 @@ class BackgroundJobs:
         return True
 
     def __call__(self) -> bool:
-        """Records how jobs ended, and retries those that are due; returns whether there was one."""
+        """Records job outcomes and starts due retries; returns whether any started."""
         has_started = False
         for record in filter(None, map(self._updated, read_records(self.platform.home))):
             if record.retry is None:
@@ -76,7 +76,7 @@ class BackgroundJobs:
         return has_started
 
     def _updated(self, record: JobRecord) -> JobRecord | None:
-        """The record with the outcome of its job; None if that succeeded."""
+        """Updates a record with its job's outcome; returns None if the job succeeded."""
         name = JOB_KINDS[record.kind].name.format(record.subject)
         outcome = self.jobs.outcome(record.kind, name) if record.retry is None else None
         if outcome is None:

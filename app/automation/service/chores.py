@@ -1,4 +1,4 @@
-"""What the control loop starts at intervals, and how it chooses what is due."""
+"""Periodic tasks of the control loop."""
 
 from __future__ import annotations
 
@@ -26,23 +26,23 @@ from tondo.features.system.clock import Clock
 
 _BEGAN = "began"
 _TOGETHER = 500
-"""So many monitors take minutes if the replicas have counted what they compare."""
+"""Monitors per job. A full batch takes minutes when it uses the replicas' counts."""
 _LOOKS, _PAUSE = 10, 5 * MINUTE
-"""Outcomes are compared so often in a stage, but not sooner: each time takes a process."""
+"""Checks per rollout stage, and their minimum interval, since each check starts a process."""
 _TO_START = MINUTE
 """A job that was only just recorded may not have reached Ray yet."""
 _RETRY, _LOST = MINUTE, 5 * MINUTE
-"""The first pause after a failure, and after a monitor's job that recorded no result."""
+"""The initial backoff after a failure, and after a monitor job that recorded no result."""
 _log = logging.getLogger("tondo.control")
 
 Chore = Callable[[], bool | None]
-"""Returns whether it has started something."""
+"""A periodic task, which returns whether it started any work."""
 
 
 class Chores:
     """Calls each chore at its interval (µs); 0 means never.
 
-    The first time is a quarter of the interval after the platform's start. That is late enough not
+    The first call is a quarter of the interval after the platform's start. That is late enough not
     to slow the start down, and soon enough for a platform that is restarted often. A chore that
     fails is retried with backoff. ``report`` gets the name of each chore and its error, if any.
     """
@@ -85,10 +85,10 @@ class Chores:
 
 @dataclass(frozen=True, slots=True)
 class Monitors:
-    """Starts the check that has been due longest at each call, and others with it if it is quick.
+    """Starts the most overdue monitor check on each call.
 
-    Starting a process takes longer than such a check. ``check`` returns whether it started them,
-    which it does not during others.
+    Quick checks are batched, because starting a process takes longer than the check. ``check``
+    returns False if other checks are still running.
     """
 
     catalog: Catalog
@@ -115,7 +115,7 @@ class Monitors:
 
 
 def _due(monitor: Stored) -> float:
-    """When the next check is due (UTC µs); infinite if the platform makes none by itself."""
+    """Returns when the next check is due (UTC µs), or infinity for a manual monitor."""
     every, detail = MonitorSpec.model_validate(monitor.resource.spec).every, monitor.status.detail
     if not every:
         return math.inf
@@ -132,14 +132,14 @@ def _has_no_result(monitor: Stored) -> bool:
 
 
 def _after_lost_check(monitor: Stored) -> dict[str, object]:
-    """What to add to a monitor's status if its last job has ended without a result.
+    """Returns the status fields to add if a monitor's last job left no result.
 
-    The first such job is no problem yet, because a restart of the platform stops it too.
+    A single lost job is not reported, because a platform restart can cause it.
     """
     if not _has_no_result(monitor):
         return {}
     failures = int(monitor.status.detail.get("failures") or 0) + 1
-    problem = {"problem": "its job keeps ending without a result"} if failures > 1 else {}
+    problem = {"problem": "its job keeps exiting without a result"} if failures > 1 else {}
     return {"failures": failures, **problem}
 
 
@@ -151,9 +151,9 @@ def _is_quick(monitor: Stored) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Adaptations:
-    """Begins to adapt the shares of at most one experiment at each call.
+    """Starts rebalancing the traffic of at most one experiment per call.
 
-    ``adapt`` returns whether it began. One that fails is not repeated before the next one is due.
+    ``adapt`` returns whether the job started. A failure waits for the next interval.
     """
 
     catalog: Catalog
@@ -175,9 +175,9 @@ class Adaptations:
 
 @dataclass(frozen=True, slots=True)
 class Rollouts:
-    """Begins to compare outcomes in at most one rollout at each call.
+    """Starts an outcome comparison for at most one rollout per call.
 
-    ``check`` returns whether it began.
+    ``check`` returns whether the job started.
     """
 
     catalog: Catalog
@@ -200,14 +200,14 @@ class Rollouts:
 
 
 def end_lost_runs(platform: Platform, catalog: Catalog) -> bool:
-    """Records the end of every run whose process has died; returns whether there was one."""
+    """Closes runs whose process has died; returns whether there were any."""
     before = platform.clock.now() - _TO_START
     runs = [run for run in catalog.in_phase("Run", *OPEN) if run.updated_at < before]
     silent = [run for run in runs if not is_at_work(platform.home.training / run.resource.name)]
     cluster = platform.cluster()
     if not silent or cluster is None:
         return False
-    # A lock is not seen from another machine on every shared disk.
+    # Some shared file systems do not expose locks to other machines.
     alive = open_jobs(cluster)
     lost = [run.resource.name for run in silent if run.resource.spec["job"] not in alive]
     for name in lost:

@@ -1,4 +1,4 @@
-"""How far each rule has come, and what is new for it; one look reads it for all rules."""
+"""Tracks each rule's position in the event logs, and reads new events once for all rules."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from tondo.features.durations import DAY
 from tondo.features.system.clock import Clock
 
 PAGE = 2_000
-"""A rule looks at so many things in one go, so that an import stops nothing else."""
+"""The maximum number of events per rule and poll, so a bulk import cannot block the loop."""
 Key = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)
 class Firing:
-    """What a rule decided to do (``then``) about a version, and may not have finished.
+    """An action (``then``) that a rule triggered for a version, possibly unfinished.
 
-    ``changes`` and ``moves`` are the positions of the catalog and of the model registry before it.
-    What the rule changed after them belongs to this firing. ``run`` is the name for a training.
+    ``changes`` and ``moves`` are the catalog and model registry positions before the action; the
+    rule's later changes belong to this firing. ``run`` is the run ID to use for retraining.
     ``tries`` counts failures.
     """
 
@@ -49,10 +49,10 @@ class Firing:
 
 @dataclass(frozen=True, slots=True)
 class Course:
-    """What a rule has dealt with: everything in the log of ``event`` until ``position``.
+    """A rule's cursor: the ``event`` log has been processed up to ``position``.
 
-    For times, ``position`` is the last one (UTC µs), and ``family`` the one that it has come to, or
-    empty if it is done with all. ``scope`` is what the rule looked at; see ``scope_of``.
+    For scheduled rules, ``position`` is the last scheduled time (UTC µs), and ``family`` is the
+    last family processed, or empty once all are done. For ``scope``, see ``scope_of``.
     """
 
     event: str
@@ -63,12 +63,12 @@ class Course:
 
 
 News = tuple[Sequence[tuple[Happening, Course]], Course]
-"""What happened, each with the course after it, and the course after all of it."""
+"""New events, each paired with the cursor after it, and the final cursor."""
 
 
 @dataclass(slots=True)
 class Feed:
-    """Reads the logs from where each rule has come to."""
+    """Reads the event logs from each rule's cursor."""
 
     catalog: Catalog
     gallery: Registry
@@ -80,49 +80,49 @@ class Feed:
     _homes: Mapping[str, Home] = field(default_factory=dict)
 
     def renew(self) -> None:
-        """Begins a look at all rules. They usually have come to the same place in a log."""
+        """Starts a new poll by clearing the pages that the rules share."""
         self._latest, self._pages, self._homes = {}, {}, {}
 
     def start(self, rule: Stored, spec: RuleSpec, course: Course | None) -> int:
-        """The position from which a new rule, or one with another scope, looks at what happens."""
+        """Returns the starting position for a rule that is new or has a new scope."""
         now = self.clock.now()
         since = min(rule.created_at if rule.generation == 1 else rule.updated_at, now)
         if spec.when == SCHEDULE:
             return since
         position = self.logs[spec.when].position_at(since, now)
         if course and course.event == spec.when:
-            # What happened since the last look counts, but nothing that did not concern it then.
+            # Include events since the last poll, but not those that the old scope already skipped.
             return max(course.position, self._seen.get((key_of(rule), spec.when), position))
         return position
 
-    def news(self, rule: Stored, spec: RuleSpec, course: Course) -> News:
-        """What is new since the course, for a rule that is not on drift."""
+    def news(self, rule: Stored, spec: RuleSpec, cursor: Course) -> News:
+        """Returns the events after the cursor. Not used for drift rules."""
         if spec.when == SCHEDULE:
-            return self._times(rule, spec, course)
+            return self._times(rule, spec, cursor)
         log, seen = self.logs[spec.when], self._seen.get((key_of(rule), spec.when), 0)
-        after = max(course.position, seen)
-        place = id(log)
-        if place not in self._latest:
-            self._latest[place] = log.latest()
-        if self._latest[place] <= after:
-            return (), course
-        if (place, after) not in self._pages:
-            self._pages[place, after] = log.after(after, PAGE)
-        page = self._pages[place, after]
-        its = [h for h in page if h.event == spec.when and self.selects(rule, spec, h.family)]
+        after = max(cursor.position, seen)
+        log_id = id(log)
+        if log_id not in self._latest:
+            self._latest[log_id] = log.latest()
+        if self._latest[log_id] <= after:
+            return (), cursor
+        if (log_id, after) not in self._pages:
+            self._pages[log_id, after] = log.after(after, PAGE)
+        page = self._pages[log_id, after]
+        hits = [h for h in page if h.event == spec.when and self.selects(rule, spec, h.family)]
         end = page[-1].position if page else after
         if len(page) < PAGE:
-            end = max(end, self._latest[place])  # the page may have what was added since
-        news = [(happening, replace(course, position=happening.position)) for happening in its]
-        return news, replace(course, position=end)
+            end = max(end, self._latest[log_id])  # the page may include newer entries
+        news = [(happening, replace(cursor, position=happening.position)) for happening in hits]
+        return news, replace(cursor, position=end)
 
-    def saw(self, rule: Stored, course: Course) -> None:
-        """Remembers how far a rule has come, which is not on disk each time."""
-        place = key_of(rule), course.event
-        self._seen[place] = max(course.position, self._seen.get(place, 0))
+    def saw(self, rule: Stored, cursor: Course) -> None:
+        """Stores a rule's position in memory, since not every position is persisted."""
+        key = key_of(rule), cursor.event
+        self._seen[key] = max(cursor.position, self._seen.get(key, 0))
 
     def selects(self, rule: Stored, spec: RuleSpec, family: str) -> bool:
-        """Whether a rule is about a family."""
+        """Returns whether a rule applies to a family."""
         project = rule.resource.project
         is_narrow = bool(spec.labels) or (project != "" and is_pattern(spec.given))
         if is_narrow and not self._homes:
@@ -130,41 +130,41 @@ class Feed:
             self._homes = homes_of(each.resource for each in stored)
         return selects(project, spec, family, self._homes.get(family, Home()))
 
-    def _times(self, rule: Stored, spec: RuleSpec, course: Course) -> News:
-        """The latest time that is due, for each family."""
+    def _times(self, rule: Stored, spec: RuleSpec, cursor: Course) -> News:
+        """Returns one event per family for the latest scheduled time that is due."""
         now = self.clock.now()
-        if course.position > now + DAY:  # the clock was wrong by more than a correction
-            course = replace(course, position=now, family="")
-        due = course.position
-        if not course.family:
+        if cursor.position > now + DAY:  # the clock was wrong by more than a correction
+            cursor = replace(cursor, position=now, family="")
+        due = cursor.position
+        if not cursor.family:
             first = next(times_after(spec.cron, spec.timezone, due), None)
             if first is None or first > now:
-                return (), course
+                return (), cursor
             due = latest_time(spec.cron, spec.timezone, first, now)
-        families = (name for name in self.gallery.families() if name > course.family)
-        left = [family for family in families if self.selects(rule, spec, family)]
+        families = (name for name in self.gallery.families() if name > cursor.family)
+        pending = [family for family in families if self.selects(rule, spec, family)]
         text = f"was checked, as scheduled for {written(due)}"
-        done = replace(course, position=due, family="")
+        end = replace(cursor, position=due, family="")
         news = [
-            (Happening(0, due, SCHEDULE, family, text=text), replace(done, family=family))
-            for family in left[:PAGE]
+            (Happening(0, due, SCHEDULE, family, text=text), replace(end, family=family))
+            for family in pending[:PAGE]
         ]
-        return news, done if len(left) <= PAGE else news[-1][1]
+        return news, end if len(pending) <= PAGE else news[-1][1]
 
 
 def key_of(rule: Stored) -> Key:
-    """Tells rules apart, also from one of the same name before."""
+    """Returns a key that distinguishes a rule from earlier rules with the same name."""
     return rule.resource.name, rule.created_at
 
 
 def scope_of(rule: Stored, spec: RuleSpec) -> str:
-    """What a rule looks at. If it stays the same, a changed rule goes on where it was."""
+    """Serializes a rule's scope. An edited rule resumes if its scope is unchanged."""
     times, labels = (spec.cron, spec.timezone), sorted(spec.labels.items())
     return json.dumps([rule.resource.project, spec.given, labels, spec.when, *times])
 
 
 def course_of(rule: Stored) -> Course | None:
-    """The course in a rule's status; None before the first look."""
+    """Returns the cursor in a rule's status, or None before the first poll."""
     detail = dict(rule.status.detail)
     if "event" not in detail:
         return None
@@ -173,8 +173,8 @@ def course_of(rule: Stored) -> Course | None:
 
 
 def status_of(
-    rule: Stored, before: Status, course: Course, now: int, *conditions: Condition
+    rule: Stored, before: Status, cursor: Course, now: int, *conditions: Condition
 ) -> Status:
-    """The status with a course. The ``conditions`` replace those of their type."""
-    detail = {name: value for name, value in asdict(course).items() if value is not None}
+    """Builds a rule's status from a cursor, replacing conditions of the same type."""
+    detail = {name: value for name, value in asdict(cursor).items() if value is not None}
     return Status(rule.generation, WATCHING, before.with_conditions(now, *conditions), detail)

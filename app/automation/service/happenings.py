@@ -1,4 +1,4 @@
-"""What rules act on: changes in the records of the platform, each with its position there."""
+"""Converts entries of the platform's logs into events that trigger rules."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tondo.app.catalog.version_facts import CHOICES
 from tondo.training.gallery import Audit, AuditEntry, Gallery
 
 RULE: Final = "rule"
-"""The kind of the alerts that rules raise, and do not act on."""
+"""The kind of alert that rules raise. Such alerts never trigger rules."""
 
 
 class Registry(Gallery, Audit, Protocol):
@@ -23,9 +23,9 @@ class Registry(Gallery, Audit, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Happening:
-    """An entry of a record, made ``at`` UTC µs. Without an ``event``, no rule acts on it.
+    """A log entry written ``at`` UTC µs. Rules ignore entries without an ``event``.
 
-    Without a ``version``, the newest of the family is meant. ``alert`` is the kind of an alert.
+    ``version`` defaults to the family's newest version. ``alert`` is the alert kind.
     """
 
     position: int
@@ -39,13 +39,13 @@ class Happening:
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """A record: the position of its latest entry, and the entries after one, at most so many."""
+    """An event log: ``latest()`` is its last position; ``after(position, limit)`` reads it."""
 
     latest: Callable[[], int]
     after: Callable[[int, int], Sequence[Happening]]
 
     def position_at(self, moment: int, now: int) -> int:
-        """The position of the last entry that was made until a time; both are in UTC µs.
+        """Returns the position of the last entry at or before ``moment`` (UTC µs).
 
         An entry that is dated after ``now`` was made before the clock was set back.
         """
@@ -61,11 +61,11 @@ class Log:
 
 
 _SPAN = 100
-"""So many entries are read at first to find those after a time, which are usually few."""
+"""The initial window when searching backward by time; the match is usually recent."""
 
 
 def logs_of(catalog: Catalog, gallery: Audit, alerts: AlertBook) -> Mapping[str, Log]:
-    """The log in which each event is."""
+    """Maps each event type to the log that records it."""
 
     def versions(after: int, limit: int) -> Sequence[Happening]:
         return [_of_entry(entry) for entry in gallery.entries(after, limit)]
@@ -74,7 +74,7 @@ def logs_of(catalog: Catalog, gallery: Audit, alerts: AlertBook) -> Mapping[str,
         events = catalog.events("Deployment", after=after, limit=limit)
         return [_of_phase(catalog, event) for event in events]
 
-    def noted(after: int, limit: int) -> Sequence[Happening]:
+    def alert_events(after: int, limit: int) -> Sequence[Happening]:
         return [_of_alert(catalog, alert) for alert in alerts.after(after, limit)]
 
     registry, changes = Log(gallery.position, versions), Log(catalog.position, phases)
@@ -84,7 +84,7 @@ def logs_of(catalog: Catalog, gallery: Audit, alerts: AlertBook) -> Mapping[str,
         "champion": registry,
         "rolled_out": changes,
         "rolled_back": changes,
-        "alert": Log(alerts.position, noted),
+        "alert": Log(alerts.position, alert_events),
     }
 
 
@@ -98,8 +98,8 @@ def _of_entry(entry: AuditEntry) -> Happening:
         return happening
     if data["to"] in (None, data["from"]):
         return happening
-    about = {"family": entry.subject, "version": data["to"]}
-    return replace(happening, event="champion", text="became champion", **about)
+    fields = {"family": entry.subject, "version": data["to"]}
+    return replace(happening, event="champion", text="became champion", **fields)
 
 
 _OF_VERSIONS = {"create": ("version", "was registered"), "label": ("labelled", "was labelled")}
@@ -122,8 +122,8 @@ def _of_phase(catalog: Catalog, event: Event) -> Happening:
     elif phase in (deployment_status.ROLLED_BACK, deployment_status.DEGRADED):
         kind, text = "rolled_back", "was rolled back by"
     family = deployment.resource.spec["family"]
-    about = f"{text} Deployment/{event.name}"
-    return replace(happening, event=kind, family=family, version=version, text=about)
+    message = f"{text} Deployment/{event.name}"
+    return replace(happening, event=kind, family=family, version=version, text=message)
 
 
 def _of_alert(catalog: Catalog, alert: Noted) -> Happening:

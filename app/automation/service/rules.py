@@ -1,7 +1,7 @@
-"""Looks at what happened, and acts as the rules say: on everything once, also after a kill.
+"""Applies rules to new events exactly once, even across a crash.
 
-A decision is on record, with the place in the log that the rule has come to, before it is carried
-out. One that was not finished is taken up again, and nothing in it is done twice (``actions``).
+Each decision is stored with the rule's log position before it is executed. Unfinished decisions are
+resumed, and their actions are idempotent (see ``actions``).
 """
 
 from __future__ import annotations
@@ -40,19 +40,19 @@ from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of, having
 
 _LONGEST = SECOND
-"""After so long, the rest waits for the next look, because the control loop has more to do."""
+"""The time budget per poll. Remaining events wait, so the control loop is not blocked."""
 _KEPT = 100
-"""After so many entries that do not concern a rule, its place in the log is kept on disk."""
+"""A rule's position is persisted after this many entries that do not match it."""
 _TRIES = 5
-"""An action that fails so often is given up, unless the platform is what does not work."""
+"""The maximum attempts per action. Failures during a platform outage do not count."""
 _FAILED = "failed"
-"""The order on record for an action that was not done, and does not count."""
+"""Marks a failed action in the audit log; it does not count toward the rule's limits."""
 _log = logging.getLogger("tondo.control")
 
 
 @dataclass(slots=True)
 class Rules:
-    """Applies all rules at each call, except those on drift, which the checks of monitors apply."""
+    """Applies all rules on each call, except drift rules, which monitor checks apply."""
 
     catalog: Catalog
     gallery: Registry
@@ -81,30 +81,30 @@ class Rules:
                 self._specs[key] = RuleSpec.model_validate(rule.resource.spec)
             spec = self._specs[key]
             return spec.when != DRIFT and self._look(rule, spec)
-        except Exception as error:  # which must not stop the other rules
+        except Exception as error:  # one failure must not stop the other rules
             address = rule.resource.address
             _log.warning("%s will try again: %s", address, error, extra={"resource": address})
             return False
 
     def _look(self, rule: Stored, spec: RuleSpec) -> bool:
-        """Deals with what is new; returns whether the rule acted."""
-        rule, course = self._begin(rule, spec)
-        has_acted = course.firing is not None
+        """Processes new events; returns whether the rule acted."""
+        rule, cursor = self._begin(rule, spec)
+        has_acted = cursor.firing is not None
         if has_acted:
-            rule, course = self._finish(rule, course)
-        news, end = self.feed.news(rule, spec, course)
+            rule, cursor = self._finish(rule, cursor)
+        events, end = self.feed.news(rule, spec, cursor)
         waited: tuple[Condition, ...] = ()
-        for place, (happening, reached) in enumerate(news):
-            is_late = place > 0 and self.clock.now() >= self._until
-            decision = None if is_late else self._decide(rule, spec, happening)
+        for index, (event, reached) in enumerate(events):
+            is_late = index > 0 and self.clock.now() >= self._until
+            decision = None if is_late else self._decide(rule, spec, event)
             if decision is None:
-                end = course
+                end = cursor
                 break
             if isinstance(decision, Firing):
-                rule, course = self._fire(rule, reached, decision, *waited)
+                rule, cursor = self._fire(rule, reached, decision, *waited)
                 has_acted, waited = True, ()
             else:
-                waited, course = (Condition(WAITED, True, spec.when, decision),), reached
+                waited, cursor = (Condition(WAITED, True, spec.when, decision),), reached
         stored = course_of(rule)
         is_far = stored is None or end.position >= stored.position + _KEPT or spec.when == SCHEDULE
         if waited or (is_far and end != stored):
@@ -113,46 +113,46 @@ class Rules:
         return has_acted
 
     def _begin(self, rule: Stored, spec: RuleSpec) -> tuple[Stored, Course]:
-        """The rule's course; one with a new scope begins with what happens from then on."""
-        course, scope = course_of(rule), scope_of(rule, spec)
-        if course and rule.status.observed_generation == rule.generation:
-            return rule, replace(course, scope=scope)
-        firing = course.firing if course and self._wants(rule, spec, course.firing) else None
-        if course and course.scope == scope:
-            return self._save(rule, replace(course, firing=firing))
-        course = Course(spec.when, self.feed.start(rule, spec, course), firing=firing, scope=scope)
+        """Loads the rule's cursor. After a scope change, only later events count."""
+        cursor, scope = course_of(rule), scope_of(rule, spec)
+        if cursor and rule.status.observed_generation == rule.generation:
+            return rule, replace(cursor, scope=scope)
+        firing = cursor.firing if cursor and self._wants(rule, spec, cursor.firing) else None
+        if cursor and cursor.scope == scope:
+            return self._save(rule, replace(cursor, firing=firing))
+        cursor = Course(spec.when, self.feed.start(rule, spec, cursor), firing=firing, scope=scope)
         text = "no matching event has happened yet"
-        return self._save(rule, course, Condition(WAITED, True, spec.when, text))
+        return self._save(rule, cursor, Condition(WAITED, True, spec.when, text))
 
     def _wants(self, rule: Stored, spec: RuleSpec, firing: Firing | None) -> bool:
-        """Whether a changed rule still wants what it decided before."""
+        """Returns whether a pending action still applies after the rule was edited."""
         if firing is None or spec.dry_run:
             return False
         is_same = (spec.then, spec.alias) == (firing.then, firing.alias)
         return is_same and self.feed.selects(rule, spec, firing.family)
 
-    def _decide(self, rule: Stored, spec: RuleSpec, happening: Happening) -> Firing | str | None:
-        """What to do about something that happened, or why nothing.
+    def _decide(self, rule: Stored, spec: RuleSpec, event: Happening) -> Firing | str | None:
+        """Returns the action for an event, or the reason to take none.
 
-        None while the version's training goes on: its gates decide at the end.
+        Returns None while the version's run is active, because its gates are checked last.
         """
         try:
-            version = self._version(happening)
+            version = self._version(event)
             if is_open(self.catalog, version):
                 return None
-            return self._judge(rule, spec, happening, version)
+            return self._judge(rule, spec, event, version)
         except Unavailable:
             raise
         except TondoError as error:
             return error.what
 
     def _judge(
-        self, rule: Stored, spec: RuleSpec, happening: Happening, version: ModelVersion
+        self, rule: Stored, spec: RuleSpec, event: Happening, version: ModelVersion
     ) -> Firing | str:
-        now, why = self.clock.now(), f"{version.name} {happening.text}"
+        now, why = self.clock.now(), f"{version.name} {event.text}"
         if spec.only_if:
             champion = self._champion(version, spec)
-            outcome = evaluate(spec.only_if, facts_of(version, champion, now, happening.alert))
+            outcome = evaluate(spec.only_if, facts_of(version, champion, now, event.alert))
             why += f"; {outcome.text}" if outcome.text else ""
             if not outcome.holds:
                 return f"{why}, so only_if does not hold"
@@ -172,12 +172,12 @@ class Rules:
             run=new_run_id(version.family),
         )
 
-    def _version(self, happening: Happening) -> ModelVersion:
-        if happening.version is not None:
-            return self.gallery.get(happening.family, happening.version)
-        newest = self.gallery.search(replace(having("family", happening.family), limit=1))
+    def _version(self, event: Happening) -> ModelVersion:
+        if event.version is not None:
+            return self.gallery.get(event.family, event.version)
+        newest = self.gallery.search(replace(having("family", event.family), limit=1))
         if not newest:
-            raise NotFound(f"{happening.family} has no versions")
+            raise NotFound(f"{event.family} has no versions")
         return newest[0]
 
     def _champion(self, version: ModelVersion, spec: RuleSpec) -> ModelVersion | None:
@@ -194,7 +194,7 @@ class Rules:
         return None if number is None else self.gallery.get(version.family, number)
 
     def _actions(self, rule: Stored, spec: RuleSpec) -> Mapping[str, list[int]]:
-        """When the rule acted on each family (UTC µs), as far as it limits the rule now."""
+        """Returns, by family, the action times (UTC µs) that count toward the limits."""
         key = key_of(rule), rule.generation
         if key not in self._earlier:
             times = self._earlier[key] = defaultdict[str, list[int]](list)
@@ -208,61 +208,67 @@ class Rules:
         return self._earlier[key]
 
     def _fire(
-        self, rule: Stored, course: Course, firing: Firing, *conditions: Condition
+        self, rule: Stored, cursor: Course, firing: Firing, *conditions: Condition
     ) -> tuple[Stored, Course]:
-        """Records a decision, for the audit and in case of a kill, then carries it out."""
-        course = replace(course, firing=firing)
-        rule = self._order(rule, course, firing.about, firing.then, firing.why, *conditions)
+        """Records a decision for auditing and crash recovery, then executes it."""
+        cursor = replace(cursor, firing=firing)
+        rule = self._order(rule, cursor, firing.about, firing.then, firing.why, *conditions)
         self._earlier[key_of(rule), rule.generation][firing.family].append(self.clock.now())
-        return self._finish(rule, course)
+        return self._finish(rule, cursor)
 
-    def _finish(self, rule: Stored, course: Course) -> tuple[Stored, Course]:
-        """Carries a decision out, or finds that this was done before a kill."""
-        firing = course.firing
+    def _finish(self, rule: Stored, cursor: Course) -> tuple[Stored, Course]:
+        """Executes the pending action, unless it completed before a crash."""
+        firing = cursor.firing
         assert firing is not None
         try:
             text = f"{firing.about}: {self.act(rule.resource, firing)}"
         except Exception as error:
-            return self._failed(rule, course, firing, error)
+            return self._failed(rule, cursor, firing, error)
         condition = Condition(ACTED, True, firing.then, text)
-        return self._save(rule, replace(course, firing=None), condition)
+        return self._save(rule, replace(cursor, firing=None), condition)
 
     def _failed(
-        self, rule: Stored, course: Course, firing: Firing, error: Exception
+        self, rule: Stored, cursor: Course, firing: Firing, error: Exception
     ) -> tuple[Stored, Course]:
-        """Lets the rule go on, unless the action may succeed later: then raises the error."""
+        """Records a failed action, and re-raises the error if a retry may succeed."""
         what, hint = getattr(error, "what", str(error)), getattr(error, "hint", "")
         text, is_refused = f"{firing.about}: {what}", isinstance(error, TondoError)
         tries = firing.tries + (0 if isinstance(error, Unavailable) else 1)
         if isinstance(error, Unavailable) or (not is_refused and tries < _TRIES):
             condition = Condition(ACTED, False, "TryingAgain", text, hint=hint)
-            self._save(rule, replace(course, firing=replace(firing, tries=tries)), condition)
+            self._save(rule, replace(cursor, firing=replace(firing, tries=tries)), condition)
             raise error
         reason = "Refused" if is_refused else "Failed"
         condition = Condition(ACTED, False, reason, text, hint=hint)
-        course = replace(course, firing=None)
+        cursor = replace(cursor, firing=None)
         if earlier := self._earlier.get((key_of(rule), rule.generation)):
             del earlier[firing.family][-1:]
-        return self._order(rule, course, firing.about, _FAILED, what, condition), course
+        return self._order(rule, cursor, firing.about, _FAILED, what, condition), cursor
 
     def _order(
-        self, rule: Stored, course: Course, of: str, order: str, why: str, *conditions: Condition
+        self,
+        rule: Stored,
+        cursor: Course,
+        subject: str,
+        order: str,
+        why: str,
+        *conditions: Condition,
     ) -> Stored:
-        """Saves the course together with an order for the audit."""
+        """Saves the cursor together with an audit log entry."""
 
-        def changed(before: Status, now: int) -> Status:
-            return status_of(rule, before, course, now, *conditions)
+        def update(before: Status, now: int) -> Status:
+            return status_of(rule, before, cursor, now, *conditions)
 
-        data = {"order": order, "of": of, "reason": why}
-        return self.catalog.order("Rule", rule.resource.name, changed, rule.resource.address, data)
+        data = {"order": order, "of": subject, "reason": why}
+        return self.catalog.order("Rule", rule.resource.name, update, rule.resource.address, data)
 
-    def _save(self, rule: Stored, course: Course, *conditions: Condition) -> tuple[Stored, Course]:
-        status = status_of(rule, rule.status, course, self.clock.now(), *conditions)
-        return self.catalog.set_status("Rule", rule.resource.name, status), course
+    def _save(self, rule: Stored, cursor: Course, *conditions: Condition) -> tuple[Stored, Course]:
+        status = status_of(rule, rule.status, cursor, self.clock.now(), *conditions)
+        return self.catalog.set_status("Rule", rule.resource.name, status), cursor
 
 
 def make_rules(platform: Platform, catalog: Catalog, gallery: Registry, train: Train) -> Rules:
-    """The rules of an installation, for the process that writes to its catalog and registry."""
+    """Creates the rule engine for the process that owns the catalog and registry."""
     clock, alerts = platform.clock, AlertBook(platform.home.alerts)
     commands = ControlService(catalog, gallery, platform.table_sizes)
     is_heard = platform.settings.alerts.has_receiver

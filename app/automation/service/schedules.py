@@ -1,4 +1,4 @@
-"""Begins the runs of schedules, and records what each schedule waits for."""
+"""Starts scheduled training runs and updates each schedule's status."""
 
 from __future__ import annotations
 
@@ -48,14 +48,14 @@ _log = logging.getLogger("tondo.control")
 
 @dataclass(frozen=True, slots=True)
 class Schedules:
-    """Looks after the schedules of models at each call; ``start`` starts a training job."""
+    """Reconciles training schedules on each call; ``start`` starts a training job."""
 
     platform: Platform
     catalog: Catalog
     start: Start
 
     def __call__(self) -> bool:
-        """Begins the runs that are due; returns whether there was one."""
+        """Starts the runs that are due; returns whether any started."""
         quotas = TrainingQuotas(self.platform)
         training = [each for each in self.catalog.list("Schedule") if each.resource.spec["family"]]
         return sum(self._try(each, quotas) for each in training) > 0
@@ -71,26 +71,26 @@ class Schedules:
     def _look(self, schedule: Stored, quotas: TrainingQuotas) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.platform.clock.now()
         by = f"{schedule.resource.address}: "  # also the runs of its backfills
-        of_family = self.catalog.starting("Run", f"{spec.family}-")
-        runs = [run for run in of_family if str(run.resource.spec.get("why", "")).startswith(by)]
+        family_runs = self.catalog.starting("Run", f"{spec.family}-")
+        runs = [run for run in family_runs if str(run.resource.spec.get("why", "")).startswith(by)]
         runs.sort(key=lambda run: run.created_at)
         running = next((run.resource.name for run in runs if run.status.phase in OPEN), "")
-        begun = [run for run in runs if run.status.detail.get("by") == schedule.resource.address]
+        started = [run for run in runs if run.status.detail.get("by") == schedule.resource.address]
         due = due_time(schedule, spec, now)
         decision = decide_by_time(spec, due, running, now)
         is_timed = not isinstance(decision, Wait)
         if isinstance(decision, Wait) and not running:
-            decision = self._by_changes(spec, begun, decision, now)
-        if isinstance(decision, Begin) and (full := quotas.over(spec.family)):
-            decision, is_timed = Wait(full), False
+            decision = self._by_changes(spec, started, decision, now)
+        if isinstance(decision, Begin) and (quota_error := quotas.over(spec.family)):
+            decision, is_timed = Wait(quota_error), False
         if is_timed:
             due = next(times_after(spec.cron, spec.timezone, now), None)
         is_due = isinstance(decision, Begin)
         run = self._record(schedule, spec, decision.why, now) if is_due else None
-        # The next time is on record before the job starts: no time can begin two runs.
+        # Store the next due time before starting the job, so that it cannot start twice.
         current = run.resource.name if run else running
-        over = [each for each in begun if each.status.phase not in OPEN]
-        status = _status(schedule, decision, due, current, over, now)
+        finished = [each for each in started if each.status.phase not in OPEN]
+        status = _status(schedule, decision, due, current, finished, now)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         if run is not None:
             self._start(schedule, spec, run)
@@ -102,19 +102,19 @@ class Schedules:
     ) -> Decision:
         if not (spec.new_data or spec.upstream):
             return waits
-        began = runs[-1].created_at if runs else None
-        learned = max((r.created_at for r in runs if message_of(r) != LOST), default=None)
+        last_started = runs[-1].created_at if runs else None
+        trained_at = max((r.created_at for r in runs if message_of(r) != LOST), default=None)
         changes = self._tables(spec, runs) if spec.new_data else {}
         with self.platform.gallery() as gallery:
             for name in spec.upstream:
                 if (at := _changed_at(gallery, name)) is not None:
                     changes[name] = at
-        decision = decide_by_changes(spec, began, changes, now, learned)
+        decision = decide_by_changes(spec, last_started, changes, now, trained_at)
         is_both = isinstance(decision, Wait) and spec.cron
         return Wait(f"{waits.why}; {decision.why}") if is_both else decision
 
     def _tables(self, spec: ScheduleSpec, runs: Sequence[Stored]) -> dict[str, int]:
-        """When each table that the model learns from last got other rows."""
+        """Returns when each of the model's input tables last changed."""
         family = self.catalog.get("ModelFamily", spec.family).resource
         plan = resolve(self.platform.library(), str(family.spec["service"]))
         tables = {view.view.source.table for view in plan.views}
@@ -127,14 +127,14 @@ class Schedules:
 
     def _record(self, schedule: Stored, spec: ScheduleSpec, why: str, now: int) -> Stored:
         name = new_run_id(spec.family)
-        about = {
+        run_spec = {
             "model": spec.family,
             "settings": dict(spec.settings),
             "job": job_of(name),
             "why": f"{schedule.resource.address}: {why}",
         }
         status = run_status(PENDING, "its job is starting", now, {"by": schedule.resource.address})
-        return record(self.catalog, name, about, status)
+        return record(self.catalog, name, run_spec, status)
 
     def _start(self, schedule: Stored, spec: ScheduleSpec, run: Stored) -> None:
         name = run.resource.name
@@ -143,7 +143,7 @@ class Schedules:
             request = RunRequest(
                 spec.family,
                 {key: str(value) for key, value in spec.settings.items()},
-                project=project_of(Path(origin)) if origin else None,  # else it was sent
+                project=project_of(Path(origin)) if origin else None,  # None for uploaded code
                 promote=spec.promote,
                 run_id=name,
                 why=run.resource.spec["why"],
@@ -158,7 +158,7 @@ class Schedules:
 
 
 def due_time(schedule: Stored, spec: ScheduleSpec, now: int) -> int | None:
-    """The next time that has not been dealt with; a changed schedule begins anew."""
+    """Returns the next unprocessed scheduled time. An edited schedule restarts from now."""
     if not spec.cron:
         return None
     time = schedule.status.detail.get("next")
@@ -168,7 +168,7 @@ def due_time(schedule: Stored, spec: ScheduleSpec, now: int) -> int | None:
 
 
 def refused(before: Status, activity: str, error: TondoError, now: int) -> Status:
-    """A schedule's status after an error. What is running and how the last run ended stay known."""
+    """Returns a schedule's status after an error, preserving its run information."""
     old = before.condition(activity)
     new = Condition(activity, bool(old and old.status), "Refused", error.what, hint=error.hint)
     others = [condition for condition in before.conditions if condition is not old]
@@ -180,12 +180,12 @@ def _status(
     decision: Decision,
     due: int | None,
     running: str,
-    over: Sequence[Stored],
+    finished: Sequence[Stored],
     now: int,
 ) -> Status:
-    """What the schedule does or waits for, how its last run ended, and what was left out since."""
+    """Builds a schedule's status: its activity, last result and skipped runs."""
     phase = "Training" if running else "Waiting"
-    last = over[-1] if over else None
+    last = finished[-1] if finished else None
     conditions = [Condition("Training", bool(running), phase, decision.why)]
     if last is not None:
         is_good = last.status.phase in (SUCCEEDED, UNCHANGED)
@@ -207,7 +207,7 @@ def _status(
 
 
 def _changed_at(gallery: Gallery, name: str) -> int | None:
-    """When a family got a version, or its alias moved."""
+    """Returns when a family last gained a version, or when its alias last moved."""
     family, reference = read_reference(name)
     if isinstance(reference, str):
         times = [move.at for move in gallery.history(family) if move.alias == reference]

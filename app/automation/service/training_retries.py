@@ -1,4 +1,4 @@
-"""Repeats the trainings of schedules and rules that a timeout or an outage made fail."""
+"""Retries automatic training runs that failed because of a timeout or an outage."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.features.durations import HOUR, MINUTE
 
 ATTEMPTS = 6
-"""After so many transient failures in a row, a training waits for its schedule or rule."""
+"""The number of consecutive transient failures after which retries stop."""
 _RETRY, _LONGEST_PAUSE = 2 * MINUTE, HOUR
 
 
 @dataclass(frozen=True, slots=True)
 class TrainingRetries:
-    """Starts a new run for each such failure, unless its family has a later run."""
+    """Retries each transient failure, unless the family has a later run."""
 
     platform: Platform
     catalog: Catalog
@@ -44,9 +44,9 @@ class TrainingRetries:
         return has_started
 
     def _due(self, family: str) -> Stored | None:
-        """The family's latest run, if it is time to repeat it."""
-        named = self.catalog.starting("Run", f"{family}-")
-        runs = [run for run in named if run.resource.spec["model"] == family]
+        """Returns the family's latest run if it is due for a retry."""
+        candidates = self.catalog.starting("Run", f"{family}-")
+        runs = [run for run in candidates if run.resource.spec["model"] == family]
         runs.sort(key=lambda run: run.created_at, reverse=True)
         attempt = (runs[0].resource.spec.get("why"), FAILED, True)
         attempts = 0

@@ -1,4 +1,4 @@
-"""Materializes views at the times of their schedules, and records how that went."""
+"""Materializes views on schedule and records the outcomes."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ class Materializations(Protocol):
         """Starts the job for a view; returns False if it has to wait for another."""
 
     def outcome(self, view: str) -> Outcome | None:
-        """How the last job for a view ended; None if it has not."""
+        """Returns the outcome of a view's last job, or None if it is still running."""
 
 
 @dataclass(frozen=True, slots=True)
 class ViewSchedules:
-    """Looks after the schedules of views at each call."""
+    """Reconciles view schedules on each call."""
 
     catalog: Catalog
     clock: Clock
     jobs: Materializations
 
     def __call__(self) -> bool:
-        """Starts the jobs that are due, the oldest first; returns whether there was one."""
+        """Starts the jobs that are due, oldest first; returns whether any started."""
         schedules = [s for s in self.catalog.list("Schedule") if s.resource.spec.get("view")]
         schedules.sort(key=lambda schedule: schedule.status.detail.get("next") or "")
         return sum(map(self._try, schedules)) > 0
@@ -85,7 +85,7 @@ class ViewSchedules:
 
 
 def _last_run(schedule: Stored, view: str, outcome: Outcome | None) -> Condition | None:
-    """How the last job ended; ``outcome`` is that of one that has just ended."""
+    """Returns the last job's condition; ``outcome`` is set if a job just finished."""
     if outcome is None:
         return schedule.status.condition("LastRunSucceeded")
     failure = outcome.failure
@@ -94,7 +94,7 @@ def _last_run(schedule: Stored, view: str, outcome: Outcome | None) -> Condition
 
 
 def _retry(schedule: Stored, outcome: Outcome | None, now: int) -> tuple[int | None, int]:
-    """When to repeat a job after a transient failure (UTC µs), and how many in a row had one."""
+    """Returns the next retry time (UTC µs) and the number of consecutive transient failures."""
     detail = schedule.status.detail
     retries = int(detail.get("retries", 0))
     if outcome is None:

@@ -60,13 +60,14 @@ def predict_rows(
     part: str = "",
     project: str = "",
 ) -> BatchPredictionResult:
-    """Joins the features of every row as of its time, scores it, and writes ``out``.
+    """Joins point-in-time features to each row, scores it, and writes ``out``.
 
-    ``spine`` and ``out`` are files or tables of the lake; ``format`` says how the file is written.
-    ``part`` is the side of two towers to take the vectors of. Tables are those of ``project``,
-    by default the model's. A name that another project has gets a prefix. Raises BadInput or
-    NotFound, and Conflict if the table is reserved, already has the predictions of this run, or the
-    quota has no room for them; then nothing is written.
+    ``spine`` and ``out`` are files or lake tables; ``format`` describes the input file. ``part``
+    selects one tower's embeddings. Tables belong to ``project``, by default the model's, and get a
+    prefix if another project uses the name.
+
+    Raises BadInput or NotFound for invalid input. Raises Conflict, without writing anything, if the
+    table is reserved, already has this run's predictions, or would exceed the quota.
     """
     if is_lake_table(spine):
         with platform.catalog() as catalog:
@@ -81,10 +82,10 @@ def predict_rows(
     with failure_on_record(platform, "", version.name, "predict", f"out={out}, run={run}"):
         table = predictions_table(platform, project, _stored_name(platform, project, out))
     with on_record(platform, "", version.name, "predict", f"out={table}, run={run}"):
-        done = write(format, part, table, project)
+        result = write(format, part, table, project)
     if table != out:
-        done["remarks"].append(f"In project {project}, {out} is stored as {table}.")
-    return done
+        result["remarks"].append(f"In project {project}, {out} is stored as {table}.")
+    return result
 
 
 def _writing_project(catalog: Catalog, project: str, family: str) -> str:
@@ -120,14 +121,14 @@ def _write_predictions(
     plan, answer = package.plan, package.manifest.answer
     model = BatchModel(version.family, version.version, digest, find, run)
     is_table, lake = is_lake_table(out), platform.lake()
-    place = platform.home.reports / "predictions.parquet" if is_table else Path(out)
+    path = platform.home.reports / "predictions.parquet" if is_table else Path(out)
     if is_table:
         if out in lake.tables() and run in lake.describe(out).digests:
-            what = f"{out} has the predictions of run {run} already"
+            what = f"{out} already has the predictions of run {run}"
             raise Conflict(what, "Choose another id with --run.")
-        place.parent.mkdir(parents=True, exist_ok=True)
-    check_output(place, pa.schema([(PREDICTION, answer.arrow)]))
-    with scratch_beside(place) as folder:
+        path.parent.mkdir(parents=True, exist_ok=True)
+    check_output(path, pa.schema([(PREDICTION, answer.arrow)]))
+    with scratch_beside(path) as folder:
         rows, joined, remarks = Path(spine), folder / "joined.parquet", Remarks()
         if is_lake_table(spine):
             rows = folder / "rows.parquet"
@@ -135,14 +136,14 @@ def _write_predictions(
         rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
         report = join_with(platform, advance)(plan, rows, joined, time_column=time_column)
         check_columns(pq.read_schema(joined).names, answer)
-        of_values = [
+        value_remarks = [
             *bad_value_remarks(plan, report.bad_values, report.rows),
             *empty_feature_remarks(plan, joined),
             *expired_join_remarks(platform, plan, rows, time_column, report.snapshots),
             *join_constant_remarks(plan, joined, lake, report.snapshots),
         ]
         conflicts = list(stored_remarks((each.view for each in plan.views), lake, report.snapshots))
-        target = folder / "predicted.parquet" if is_table else place
+        target = folder / "predicted.parquet" if is_table else path
         count = _predict(platform, model, joined, target, advance)
         if is_table:
             predictions = pq.read_table(target)
@@ -161,12 +162,12 @@ def _write_predictions(
         "digest": model.digest,
         "run": run,
         "snapshots": dict(report.snapshots),
-        "remarks": [*remarks.texts(), *of_values, *conflicts],
+        "remarks": [*remarks.texts(), *value_remarks, *conflicts],
     }
 
 
 def _check_readable(catalog: Catalog, table: str, predictions: pa.Table) -> None:
-    """Raises BadInput if a source on the table could not place some of the rows in time."""
+    """Raises BadInput if rows lack a timestamp that a source on the table requires."""
     resources = catalog.resources("Source")
     sources = (each.definition for each in resources if each.spec["definition"]["table"] == table)
     for source in (each for each in sources if isinstance(each, Source)):
@@ -185,7 +186,7 @@ def _check_readable(catalog: Catalog, table: str, predictions: pa.Table) -> None
 
 
 def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
-    """Where the new rows come from; an empty origin stands for those of an earlier release."""
+    """Returns lineage markers. An empty origin marks rows written by an earlier release."""
     marks = origin_mark(Origin(spine if is_lake_table(spine) else "", family=family))
     if out in lake.tables():
         table = lake.describe(out)
@@ -195,14 +196,14 @@ def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, st
 
 
 def is_lake_table(name: str) -> bool:
-    """Whether a name means a table of the lake rather than a file."""
+    """Returns whether a name refers to a lake table rather than a file."""
     return name.startswith("lake.") and not name.lower().endswith(_FILES)
 
 
 def _predict(
     platform: Platform, model: BatchModel, joined: Path, out: Path, advance: Advance
 ) -> int:
-    """Scores the joined rows in ``out``. Nodes that do not share this disk get them elsewhere."""
+    """Scores the joined rows into ``out``, using shared storage if nodes lack this disk."""
     rows = pq.read_metadata(joined).num_rows
     run, exchange = runner_for(platform, "predictions", rows, advance)
     if not exchange:

@@ -1,4 +1,4 @@
-"""The file with which a model version travels: a signed record, and the artifacts it names."""
+"""The export format for model versions: a signed record and its artifacts."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tondo.training.package.digest import files_of
 
 FORMAT = 1
 MOST_BYTES = 20_000_000_000
-"""The most that a file may contain; so much disk space is needed to read it."""
+"""The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
 _MOST_RECORD_BYTES = 50_000_000
 _RECORD, _SIGNATURE = "tondo-version.json", "signature.json"
 _PURPOSE = b"tondo model version\n"
-"""Is signed too, so that no signature can be used for something else."""
+"""A prefix of the signed data, so the signature cannot be reused for another purpose."""
 _SUFFIX = ".tondo"
-"""What the names of such files should end with."""
+"""The recommended file extension for bundles."""
 _START = b"PK\x03\x04"
 _AGAIN = "Export the version again, and compare the files' checksums after copying."
 _COMPRESSED = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
@@ -33,7 +33,7 @@ _DAMAGE = (zipfile.BadZipFile, zlib.error, EOFError, KeyError, RuntimeError, Val
 
 
 class BundleRecord(TypedDict):
-    """A version in the registry's format, and why its gates held it, if they did."""
+    """A serialized version and, if it failed its gates, the reason."""
 
     version: dict[str, Any]
     held: str
@@ -46,28 +46,28 @@ class _SignedRecord(BundleRecord):
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """A file whose signature fits; ``record`` is what was signed."""
+    """An exported file with a valid signature; ``record`` is the signed content."""
 
     record: _SignedRecord
     signer: str
     _archive: zipfile.ZipFile
 
     def extract(self, folder: Path) -> None:
-        """Writes the files that the record lists, and no others, below an empty folder."""
+        """Extracts only the files listed in the record into an empty folder."""
         sizes = self.record["files"]
         if sum(sizes.values()) > MOST_BYTES:
             raise BadInput(f"it contains more than {MOST_BYTES / 1e9:.0f} GB")
         for name, size in sizes.items():
             if not _is_below(name) or self._archive.getinfo(name).file_size != size:
-                raise DamagedData(f"{name!r} in it is not what was signed")
-            place = folder / name
-            place.parent.mkdir(parents=True, exist_ok=True)
-            with self._archive.open(name) as source, place.open("xb") as target:
+                raise DamagedData(f"its entry {name!r} is not what was signed")
+            path = folder / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with self._archive.open(name) as source, path.open("xb") as target:
                 shutil.copyfileobj(source, target)
 
 
 def is_bundle(file: Path) -> bool:
-    """Whether ``write_bundle`` wrote a file, by its name or content; it may be damaged since."""
+    """Returns whether a file's name or content marks it as a bundle, even a damaged one."""
     if file.suffix == _SUFFIX:
         return True
     if not file.is_file():
@@ -105,7 +105,7 @@ def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path]
 
 @contextmanager
 def open_bundle(file: Path) -> Iterator[Bundle]:
-    """Opens a file after checking its signature, but not whose it is.
+    """Opens a bundle and verifies its signature. The caller must check the signer.
 
     Errors, also those from inside the block, name the file. Raises BadInput for an unsigned file,
     DamagedData for an altered one.
@@ -121,9 +121,9 @@ def open_bundle(file: Path) -> Iterator[Bundle]:
 
 def _opened(archive: zipfile.ZipFile) -> Bundle:
     if any(each.compress_type not in _COMPRESSED for each in archive.infolist()):
-        raise DamagedData("it is compressed in another way than tondo models export does", _AGAIN)
+        raise DamagedData("it uses an unsupported compression method", _AGAIN)
     if _SIGNATURE not in archive.namelist():
-        raise BadInput("it is not signed", "Write it with tondo models export.")
+        raise BadInput("it is not signed", "Create the file with tondo models export.")
     content = _read(archive, _RECORD)
     try:
         signature = Signature(**orjson.loads(_read(archive, _SIGNATURE)))
@@ -140,7 +140,7 @@ def _opened(archive: zipfile.ZipFile) -> Bundle:
 
 def _read(archive: zipfile.ZipFile, name: str) -> bytes:
     if archive.getinfo(name).file_size > _MOST_RECORD_BYTES:
-        raise BadInput(f"{name} in it is larger than {_MOST_RECORD_BYTES / 1e6:.0f} MB")
+        raise BadInput(f"its entry {name} is larger than {_MOST_RECORD_BYTES / 1e6:.0f} MB")
     return archive.read(name)
 
 

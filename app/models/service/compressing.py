@@ -1,4 +1,4 @@
-"""Makes cheaper variants of a version, and registers the one that is picked."""
+"""Builds cheaper variants of a version and registers the selected variant."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tondo.training.trainers.port import LateTrainer
 
 _MOST_SERVED = 200_000
 _USUAL_LOSS = 0.005
-"""The share of its metric that a version may lose if nothing else is said."""
+"""The default maximum loss, as a fraction of the primary metric."""
 
 
 def compress(
@@ -41,11 +41,10 @@ def compress(
     register: bool,
     advance: Advance,
 ) -> CompressionResult:
-    """Measures variants of a version on its own test rows, and picks the cheapest good one.
+    """Evaluates variants on a version's test rows and picks the cheapest acceptable one.
 
-    ``max_loss`` is how much worse its primary metric may be than the version's, by default half a
-    percent of that. With ``register``, the picked one becomes a version whose parent is this one.
-    Raises whatever ``recorded_run`` does.
+    ``max_loss`` limits the loss in the primary metric (default: 0.5% of its value). ``register``
+    saves the variant as a child version. Raises the same errors as ``recorded_run``.
     """
     check_whole(version)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
@@ -96,7 +95,7 @@ def _served(platform: Platform, plan: ServicePlan) -> pa.Table | None:
 def _registered(
     platform: Platform, version: ModelVersion, run: RecordedRun, best: Variant, advance: Advance
 ) -> TrainingResult:
-    """Registers a variant in a run of its own, with the rows and the gates of the original."""
+    """Registers a variant in a new run, with the original's rows and gates."""
     lineage, id = version.lineage, new_run_id(version.family)
     folder = platform.home.training / id
     folder.mkdir(parents=True)

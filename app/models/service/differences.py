@@ -1,4 +1,4 @@
-"""Measures two versions on the same rows, and says whether their difference may be chance."""
+"""Tests whether two versions differ significantly on the same rows."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ if TYPE_CHECKING:
 def measure_difference(
     platform: Platform, first: ModelVersion, second: ModelVersion, advance: Advance
 ) -> ModelDifference:
-    """The primary metric of both on the test rows of the newer one, and the difference.
+    """Compares two versions' primary metric on the newer version's test rows.
 
-    Rows that the older one has learned from are left out. ``low`` and ``high`` are the ends of the
-    95% interval. Raises BadInput if too few rows remain, if the older version learned another
-    label, answers something else or reads other features, and whatever ``recorded_run`` does.
+    The older version's training rows are excluded. ``low`` and ``high`` bound the 95% interval.
+    Raises BadInput if too few rows remain, or if the labels, outputs or features differ. Also
+    raises the errors of ``recorded_run``.
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
     old, new = (Label(each.target, each.lineage.training_set) for each in (older, newer))
     if why := label_change(old, new, platform.home.training_sets):
         what = f"{older.name} and {newer.name} are not comparable, because {why}"
-        raise BadInput(what, "Compare versions that learned the same label.")
+        raise BadInput(what, "Compare versions that were trained on the same label.")
     packages = {v.name: _package(platform.artifacts(), v) for v in (first, second)}
     advance("find the rows", 0, 0)
     with recorded_run(platform, newer) as run:
@@ -54,11 +54,11 @@ def measure_difference(
         other = packages[older.name]
         answer = packages[newer.name].manifest.answer
         if other.manifest.answer != answer or not covers(run.frame.plan, other.plan):
-            what = f"{older.name} answers something else or reads other features than {newer.name}"
-            raise BadInput(what, "Train it again.")
+            what = f"{older.name} has different outputs or features than {newer.name}"
+            raise BadInput(what, "Retrain the older version.")
         unseen, _ = unseen_rows(run.model, test, learned_rows(older, platform.home.training_sets))
         if len(unseen) < min(FEWEST_ROWS, len(test.label)):
-            what = f"{older.name} may have learned from the test rows of {newer.name}"
+            what = f"{older.name} may have been trained on the test rows of {newer.name}"
             raise BadInput(what, "Train a version that is tested on newer rows.")
         rows = [_scored(packages[version.name], test).take(unseen) for version in (first, second)]
     metric = newer.primary_metric
@@ -88,4 +88,4 @@ def _scored(package: Package, test: Split) -> Outcomes:
 
 
 def _silent(_: object) -> None:
-    """Reports nothing: preparing rows takes a moment."""
+    """Ignores progress updates, since preparing rows is quick."""

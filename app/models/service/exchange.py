@@ -1,4 +1,4 @@
-"""Takes model versions from one installation to another."""
+"""Exports and imports model versions between installations."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
     """Writes a version with its package and evaluation into one signed file.
 
     An existing file is replaced. Raises Conflict for a version whose package was pruned, or whose
-    training has not ended.
+    training run has not finished.
     """
     with platform.gallery() as gallery, platform.catalog() as catalog:
         version = find_version(gallery, reference)
         if is_open(catalog, version):
-            what = f"the training of {version.name} has not ended, and its gates decide at the end"
-            raise Conflict(what, "Wait for its end.")
+            what = f"the run of {version.name} has not finished, so its gates are still pending"
+            raise Conflict(what, "Wait for the run to finish.")
         held = held_by(catalog, version)
     check_whole(version)
     paths = {name: platform.artifacts().path(digest) for name, digest in _artifacts(version)}
@@ -65,18 +65,18 @@ def import_file(
 
     assert request.file is not None
     if not request.file.exists():
-        raise NotFound(f"there is no file {request.file}", "Check its path.")
+        raise NotFound(f"file {request.file} not found", "Check the path.")
     trusted = {read_key(key) for key in trust}
     if not is_bundle(request.file):
         if trusted:
             what = f"{request.file.name} was not written by tondo models export"
-            raise BadInput(what, "Leave out --trust: other files have no signature.")
+            raise BadInput(what, "Remove --trust: only exported versions are signed.")
         return run_here(platform, request, advance)
     options = request.project, request.promote, request.fill, request.positive_class
     if any(options) or request.classes or request.model_output or request.learned_until is not None:
         raise BadInput(
             f"{request.file.name} is an exported version, which was evaluated where it was trained",
-            "Leave out all options but --trust. Promote it with tondo models promote.",
+            "Remove all options except --trust. Promote it with tondo models promote.",
         )
     return import_version(platform, request.family, request.file, trusted)
 
@@ -95,25 +95,25 @@ def import_version(
         if bundle.signer not in trusted_keys:
             raise BadInput(
                 f"it is signed by {bundle.signer}, which is not trusted here",
-                "If that is the key of its sender, add --trust KEY, or set models.trusted_keys.",
+                "If that is the sender's key, add --trust KEY, or set models.trusted_keys.",
             )
         try:
-            theirs = from_data(bundle.record["version"])
-        except DamagedData:  # the signature fits, so it was like this when it was written
+            source = from_data(bundle.record["version"])
+        except DamagedData:  # the signature is valid, so this is not corruption
             raise BadInput("it was written by a later release", "Upgrade Tondo.") from None
-        if theirs.family != family:
-            raise BadInput(f"it is a version of {theirs.family}, not of {family}")
-        # On the disk of the artifacts, which has the most space.
+        if source.family != family:
+            raise BadInput(f"it is a version of {source.family}, not of {family}")
+        # Extract on the artifact disk, which has the most space.
         platform.home.artifacts.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".part-", dir=platform.home.artifacts) as scratch:
             folder = Path(scratch)
             bundle.extract(folder)
-            _check_artifacts(theirs, folder)
-            for name, _ in _artifacts(theirs):
+            _check_artifacts(source, folder)
+            for name, _ in _artifacts(source):
                 platform.artifacts().put(folder / name)
     with control(platform, "tondo models import") as commands:
         gallery = controlled_gallery(platform, commands)
-        version = gallery.create(_draft(theirs, bundle))
+        version = gallery.create(_draft(source, bundle))
         if version.pruned_at is not None:
             gallery.restore(family, version.version, actor=whoami())
     origin = version.lineage.origin.copy()
@@ -121,13 +121,13 @@ def import_version(
 
 
 def _artifacts(version: ModelVersion) -> list[tuple[str, str]]:
-    """The names and digests of what belongs to a version."""
+    """Returns the names and digests of a version's artifacts."""
     artifacts = [("package", version.digest), ("evaluation", version.evaluation)]
     return [(name, digest) for name, digest in artifacts if digest]
 
 
 def _check_artifacts(version: ModelVersion, folder: Path) -> None:
-    """Raises DamagedData unless they are what was signed, and the model predicts as it did."""
+    """Raises DamagedData if the artifacts or predictions differ from the signed version."""
     for name, digest in _artifacts(version):
         if not (folder / name).exists() or tree_digest(folder / name) != digest:
             raise DamagedData(f"its {name} is not the one that was signed")
@@ -137,17 +137,17 @@ def _check_artifacts(version: ModelVersion, folder: Path) -> None:
         raise DamagedData(f"its package was made for {family}, not for {version.family}")
 
 
-def _draft(theirs: ModelVersion, bundle: Bundle) -> ModelVersion:
-    """The version without what holds only in its own installation: numbers, labels and times."""
-    line = theirs.lineage
+def _draft(source: ModelVersion, bundle: Bundle) -> ModelVersion:
+    """Returns the version without installation-specific numbers, labels and times."""
+    source_lineage = source.lineage
     origin: ModelOrigin = {
-        "version": theirs.name,
+        "version": source.name,
         "key": bundle.signer,
-        "parents": [f"{theirs.family}:{number}" for number in line.parents],
+        "parents": [f"{source.family}:{number}" for number in source_lineage.parents],
         "held": bundle.record["held"],
         "imported_by": whoami(),
     }
-    if line.origin:
-        origin["origin"] = line.origin
-    lineage = replace(line, parents=(), origin=origin)
-    return replace(theirs, version=0, created_at=0, labels={}, pruned_at=None, lineage=lineage)
+    if source_lineage.origin:
+        origin["origin"] = source_lineage.origin
+    lineage = replace(source_lineage, parents=(), origin=origin)
+    return replace(source, version=0, created_at=0, labels={}, pruned_at=None, lineage=lineage)

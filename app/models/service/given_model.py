@@ -1,4 +1,4 @@
-"""The file of a model that a command or a script names."""
+"""Resolves a user-supplied path or MLflow URI to a model file."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _OF_MLFLOW = ("models:/", "runs:/")
 
 
 @contextmanager
-def model_file(named: str | Path) -> Iterator[Path]:
-    """The file, also in a folder that MLflow saved, or at an address that its client downloads."""
+def model_file(source: str | Path) -> Iterator[Path]:
+    """Yields the model file for a path, an MLflow model folder or an MLflow URI."""
     from tondo.training.package.mlflow import file_in
 
-    with TemporaryDirectory(prefix="tondo-mlflow-") as place:
-        scratch, path = Path(place), Path(named)
-        if str(named).startswith(_OF_MLFLOW):
-            path = _downloaded(str(named), scratch / "saved")
+    with TemporaryDirectory(prefix="tondo-mlflow-") as temp_dir:
+        scratch, path = Path(temp_dir), Path(source)
+        if str(source).startswith(_OF_MLFLOW):
+            path = _downloaded(str(source), scratch / "saved")
         yield file_in(path, scratch) if path.is_dir() else path
 
 

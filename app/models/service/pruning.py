@@ -1,4 +1,4 @@
-"""Deletes the packages of old model versions that nothing needs; the records of them stay.
+"""Deletes the packages of old, unused model versions, but retains their metadata.
 
 A version is marked in the registry before its package is deleted. An interruption therefore leaves
 at most packages that nothing uses, which the next run deletes.
@@ -35,7 +35,7 @@ class Old:
     kept_for: str = ""
 
     def data(self) -> ModelPruningCandidate:
-        """As ``tondo models prune -o json`` shows it."""
+        """Returns the JSON form used by ``tondo models prune``."""
         return {
             "version": self.version.name,
             "createdAt": written(self.version.created_at),
@@ -46,7 +46,7 @@ class Old:
 
 @dataclass(frozen=True, slots=True)
 class Pruning:
-    """What pruning would do; ``left`` are packages that an interrupted one has not deleted."""
+    """A pruning plan. ``left`` holds packages left over from an interrupted prune."""
 
     before: int
     old: tuple[Old, ...]
@@ -72,60 +72,60 @@ class Pruning:
 
 
 def plan_pruning(platform: Platform, keep: int, older_than: int) -> Pruning:
-    """Finds all versions older than that (µs), except the newest ``keep`` of each family."""
+    """Finds versions older than ``older_than`` µs, except each family's newest ``keep``."""
     before, artifacts = platform.clock.now() - older_than, platform.artifacts()
     needs, reasons, left = _needs(platform), list[tuple[ModelVersion, str]](), dict[str, int]()
     with platform.gallery() as gallery:
         for family in gallery.families():
             versions = gallery.list(family)
-            whole = [version for version in versions if version.pruned_at is None]
-            needed = {v.version: why for v in whole if (why := needs(v))}
+            intact = [version for version in versions if version.pruned_at is None]
+            needed = {v.version: why for v in intact if (why := needs(v))}
             moves = gallery.history(family)
-            reasons += reasons_to_keep(whole, moves, needed, keep=keep, before=before)
+            reasons += reasons_to_keep(intact, moves, needed, keep=keep, before=before)
             digests = {v.digest for v in versions if v.pruned_at and v.digest in artifacts}
             left |= {
                 digest: artifacts.size(digest) for digest in digests if not _users(gallery, digest)
             }
-        going = {version.name for version, why in reasons if not why}
+        to_prune = {version.name for version, why in reasons if not why}
 
-        def shared(version: ModelVersion) -> str:
-            """The reason to keep a package that a version which stays has, too."""
-            users = (name for name in _users(gallery, version.digest) if name not in going)
+        def sharing_reason(version: ModelVersion) -> str:
+            """Returns a reason to retain the package if a retained version shares it."""
+            users = (name for name in _users(gallery, version.digest) if name not in to_prune)
             return next((f"package of {name}" for name in users), "")
 
         old = [
-            Old(version, artifacts.size(version.digest), why or shared(version))
+            Old(version, artifacts.size(version.digest), why or sharing_reason(version))
             for version, why in reasons
         ]
     return Pruning(before, tuple(old), left)
 
 
-def prune(platform: Platform, planned: Pruning, who: str) -> int:
+def prune(platform: Platform, plan: Pruning, caller: str) -> int:
     """Marks the versions and deletes their packages; returns the bytes that this freed.
 
-    What somebody has begun to need since the plan was made stays.
+    Versions that came into use after planning are skipped.
     """
     needs = _needs(platform)
-    names = [(v.family, v.version) for old in planned.going if not needs(v := old.version)]
-    with control(platform, who) as commands:
+    names = [(v.family, v.version) for old in plan.going if not needs(v := old.version)]
+    with control(platform, caller) as commands:
         gallery = controlled_gallery(platform, commands)
         for start in range(0, len(names), _AT_ONCE):
             gallery.prune(names[start : start + _AT_ONCE], actor=whoami())
     artifacts, freed = platform.artifacts(), 0
-    # Packages that were copied with the home are as new as the copy, so a day must do.
-    before = max(planned.before, platform.clock.now() - DAY)
+    # Copying a home resets file times, so require an age of at most one day.
+    before = max(plan.before, platform.clock.now() - DAY)
     with platform.gallery() as gallery:
-        for digest, size in planned.sizes.items():
+        for digest, size in plan.sizes.items():
             if not _users(gallery, digest) and artifacts.remove(digest, before):
                 freed += size
     return freed
 
 
 def _needs(platform: Platform) -> Callable[[ModelVersion], str]:
-    """A function that names the resource that needs a version, or returns "".
+    """Returns a function that names the resource using a version, or "" if it is unused.
 
-    While a family is trained, all its versions are needed. So are those whose answers are in the
-    prediction log: only their packages say what the logged features mean.
+    All versions of a family are in use while it trains. So are versions in the prediction log,
+    because their packages are needed to interpret the logged features.
     """
     with platform.catalog() as catalog:
         resources = catalog.list(*(kind for kind in SPECS if kind != "Run"))
@@ -142,15 +142,15 @@ def _needs(platform: Platform) -> Callable[[ModelVersion], str]:
         versions = [*((family, number) for number in _numbers([spec, detail])), *_digests(detail)]
         users |= dict.fromkeys(versions, stored.resource.address)
 
-    def why(v: ModelVersion) -> str:
+    def used_by(v: ModelVersion) -> str:
         user = trained.get(v.family) or users.get((v.family, v.version)) or users.get(v.digest)
         return user or ("logged answers" if has_answered(v.family)(v.version) else "")
 
-    return why
+    return used_by
 
 
 def _numbers(data: Any) -> Iterator[int]:
-    """Every number of a version in the data of a resource, such as that to go back to."""
+    """Yields every version number in a resource's data, including rollback targets."""
     if isinstance(data, Mapping):
         number = str(data.get("version")).removeprefix("@")
         if number.isdecimal():
@@ -163,7 +163,7 @@ def _numbers(data: Any) -> Iterator[int]:
 
 
 def _digests(data: Any) -> Iterator[str]:
-    """The packages that a status names, also those of a family that was deployed before."""
+    """Yields the package digests in a status, including previously deployed families'."""
     if isinstance(data, Mapping):
         if isinstance(data.get("digest"), str):
             yield data["digest"].partition("/")[0]

@@ -1,4 +1,4 @@
-"""Trains a version again from its recorded inputs, to check that it gives the same package."""
+"""Retrains a version from its recorded inputs to verify that it is reproducible."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ from tondo.training.trainers.named_outputs import rebuilding
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RecordedRun:
-    """The run of a version: the file of the model, its rows, and a new folder for scratch."""
+    """The inputs of a version's run: its model file and rows, plus a scratch folder."""
 
     file: Path
     model: CanvasModel
@@ -59,10 +59,10 @@ class RecordedRun:
 
 @contextmanager
 def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[RecordedRun]:
-    """Everything that the run of a version has read, until the block ends.
+    """Restores the inputs of a version's run for the duration of the block.
 
-    Raises NotFound with the input that is gone, Conflict if rows of it were erased, and BadInput if
-    the version was not trained here.
+    Raises NotFound if an input is missing, Conflict if rows were erased, and BadInput if the
+    version was imported.
     """
     lineage = version.lineage
     if "imported" in lineage.parameters:
@@ -86,9 +86,9 @@ def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[Recorded
 
 @contextmanager
 def training_again(platform: Platform, version: ModelVersion, run: RecordedRun) -> Iterator[None]:
-    """Wraps work that trains a version's model without a run. It counts for the project's quota.
+    """Charges training that happens outside a run to the project's quota.
 
-    Raises Conflict if the project may not begin another training.
+    Raises Conflict if the project cannot start another training run.
     """
     with (
         training_slot(platform, version.family, new_run_id(version.family)),
@@ -103,7 +103,7 @@ def _gone(version: ModelVersion, what: str, hint: str) -> NotFound:
 
 
 def _as_trained(platform: Platform, version: ModelVersion, model: CanvasModel) -> CanvasModel:
-    """The model with the train step that made the version: that of a student needs its teacher."""
+    """Restores the version's train step. A distilled model needs its teacher."""
     parameters = version.lineage.parameters
     if STUDENT_OF not in parameters:
         return model
@@ -112,8 +112,8 @@ def _as_trained(platform: Platform, version: ModelVersion, model: CanvasModel) -
     if SERVED_ROWS in parameters:
         raise _gone(
             version,
-            "it learned from served rows, which are not kept",
-            f"Make another one: tondo models compress {teacher.name} --register",
+            "it was trained on served rows, which are not kept",
+            f"Create a new variant: tondo models compress {teacher.name} --register",
         )
     package = load_package(platform.artifacts().path(teacher.digest), teacher.digest)
     return student(model, teacher.version, package)
@@ -121,15 +121,15 @@ def _as_trained(platform: Platform, version: ModelVersion, model: CanvasModel) -
 
 @contextmanager
 def _code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
-    """The model's file as it was: from the recorded commit, or as it is if that is the same."""
+    """Yields the original model file, from the recorded commit or an unchanged working tree."""
     lineage = version.lineage
     file = model_file(platform, version.family, sent_for(platform.home, lineage.run_id))
     project = import_folders(file)[1]
     with tempfile.TemporaryDirectory(prefix="tondo-rebuild-") as folder:
         if lineage.commit and not lineage.dirty and _checked_out(project, lineage.commit, folder):
-            then = Path(folder) / file.relative_to(project)
-            if then.exists() and code_state(then.parent).digest == lineage.code_digest:
-                yield then
+            path = Path(folder) / file.relative_to(project)
+            if path.exists() and code_state(path.parent).digest == lineage.code_digest:
+                yield path
                 return
         if code_state(file.parent).digest != lineage.code_digest:
             why = "was not committed" if lineage.dirty else f"is not in commit {lineage.commit}"
@@ -142,7 +142,7 @@ def _code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
 
 
 def _checked_out(project: Path, commit: str, folder: str) -> bool:
-    """Writes the project's files of a commit into a folder, unless Git does not have them."""
+    """Extracts the project at a commit into a folder; returns False if Git fails."""
     command = ["git", "-C", str(project), "archive", "--format=tar", commit, "."]
     try:
         git = subprocess.run(command, capture_output=True, check=True, timeout=60)
@@ -154,7 +154,7 @@ def _checked_out(project: Path, commit: str, folder: str) -> bool:
 
 
 def _rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
-    """The joined rows that the version learnt from, joined again if the file was lost."""
+    """Returns the path of the version's training rows, rejoining them if the file is missing."""
     id = version.lineage.training_set
     if not id:
         served = platform.home.training / version.lineage.run_id / "served.parquet"
@@ -187,12 +187,12 @@ def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
         plan = resolve(platform.with_table_schemas(library), version.service)
     features = {part.role: part.view.fingerprint for part in plan.views}
     changed = [
-        name for name, then in version.lineage.features.items() if features.get(name) != then
+        name for name, digest in version.lineage.features.items() if features.get(name) != digest
     ]
     if changed:
         raise _gone(
             version,
-            f"its package is gone, and {', '.join(changed)} now means something else",
+            f"its package is gone, and {', '.join(changed)} has been redefined",
             "Restore the package, or the definitions that the version was trained with.",
         )
     return plan
@@ -201,7 +201,7 @@ def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
 def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> RebuiltModel:
     """Trains the version again and compares the digests; stores the package if it was lost.
 
-    Raises DamagedData if the result differs, and whatever ``recorded_run`` does.
+    Raises DamagedData if the result differs, as well as the errors of ``recorded_run``.
     """
     advance("find the inputs", 0, 0)
     with recorded_run(platform, version) as run, training_again(platform, version, run):
@@ -230,12 +230,12 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> Rebu
 
 
 def _different(platform: Platform, version: ModelVersion, rebuilt: Package) -> DamagedData:
-    then, now = version.lineage.environment, environment()
-    # A library that is not on record may have been the same, or was not installed.
+    recorded, current = version.lineage.environment, environment()
+    # Ignore libraries that were not recorded, since their earlier versions are unknown.
     changed = [
-        f"{name} {then[name]} → {now.get(name, 'missing')}"
-        for name in sorted(then)
-        if then[name] != now.get(name)
+        f"{name} {recorded[name]} → {current.get(name, 'missing')}"
+        for name in sorted(recorded)
+        if recorded[name] != current.get(name)
     ]
     digests = f"{version.digest[:12]}…, but the rebuilt one {rebuilt.digest[:12]}…"
     predictions = _prediction_difference(platform, version, rebuilt)
@@ -249,7 +249,7 @@ def _different(platform: Platform, version: ModelVersion, rebuilt: Package) -> D
 
 
 def _prediction_difference(platform: Platform, version: ModelVersion, rebuilt: Package) -> str:
-    """A clause on how much the predictions differ; "" if the stored package cannot tell."""
+    """Describes how much the predictions differ, or returns "" if that is unknown."""
     try:
         stored = load_package(platform.artifacts().path(version.digest), version.digest).samples()
     except (NotFound, DamagedData):

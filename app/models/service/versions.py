@@ -52,14 +52,14 @@ _NEWEST_FIRST = _TIMES | {"version"}
 
 
 def versions(platform: Platform, family: str | None = None) -> list[ListedModel]:
-    """Every version, or those of a family, by family and number."""
+    """Lists model versions by family and number, optionally for one family."""
     with platform.gallery() as gallery:
         families = gallery.families() if family is None else (family,)
         return [row for each in families for row in rows(gallery, gallery.list(each))]
 
 
 def on_record(gallery: Gallery, version: ModelVersion) -> ModelRecord:
-    """Everything that the registry knows about a version."""
+    """Returns a version's full registry record."""
     return {
         "family": version.family,
         "digest": version.digest,
@@ -103,7 +103,7 @@ def _provenance(lineage: registry.Lineage) -> ModelProvenance:
 
 
 def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> ModelDetails:
-    """Everything about a version, with what it answers if its package is there and whole."""
+    """Returns a version's details, including its output type if the package is readable."""
     from tondo.training.package import load_package
 
     costs = prediction_costs(version, platform.settings.training)
@@ -133,7 +133,7 @@ def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
 
 
 def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
-    """The tables of a version's training set into which files were loaded since it was made."""
+    """Returns the input tables that had files ingested after the version was created."""
     # These load Arrow, which the other commands on models do not need.
     from tondo.app.data.service.origins import origins_in
     from tondo.features.offline.loaded_files import file_digests
@@ -154,17 +154,17 @@ def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
 
 
 def _code_of(catalog: Catalog, version: ModelVersion, package: Package) -> ModelCode:
-    """What runs for a version with code of its own, who registered it, and why it is no data."""
+    """Describes a version's custom code, who registered it, and why it was not converted."""
     from tondo.training.package.own_code.archive import read_about
     from tondo.training.package.runtimes import FILES
 
-    about, line = read_about(package.path / FILES["python"]), version.lineage
+    metadata, line = read_about(package.path / FILES["python"]), version.lineage
     run = catalog.find("Run", line.run_id)
     by = run.status.detail.get("by") if run else line.origin.get("imported_by")
     code: ModelClass = {}
     for name in ("class", "requirements", "why"):
-        if about.get(name):
-            code[name] = about[name]
+        if metadata.get(name):
+            code[name] = metadata[name]
     return {**code, "registeredBy": by or "unknown"}
 
 
@@ -174,7 +174,7 @@ def page_of(platform: Platform, version: ModelVersion, out: Path, costs: Costs) 
 
     if not version.evaluation:
         raise NotFound(
-            f"{version.name} has no evaluation page: an earlier release made it",
+            f"{version.name} has no evaluation page: it was created by an earlier release",
             f"See its metrics with tondo models show {version.name}, or train the model again.",
         )
     return write_page(out, platform.artifacts().path(version.evaluation), version, costs)
@@ -195,26 +195,26 @@ def compare(left: ModelVersion, right: ModelVersion) -> list[ComparedModelMetric
 def move_alias(
     platform: Platform, reference: str, alias: str, reason: str, who: str, *, force: bool = False
 ) -> ModelPromotion:
-    """Points an alias at a version; ``nothingToDo`` if it does so already.
+    """Points an alias at a version; sets ``nothingToDo`` if it already points there.
 
-    Raises Conflict for a champion that its gates held, or whose training has not ended, unless it
-    is forced for a reason. ``remarks`` warn of a new champion that was never compared with the old.
+    Unless forced, raises Conflict if a new champion failed its gates or its run is unfinished.
+    ``remarks`` warns if the new champion was never compared with the previous champion.
     """
     if force and not reason:
-        raise BadInput("a forced promotion needs a reason, for the record", "Add --reason.")
+        raise BadInput("a forced promotion needs a reason for the audit log", "Add --reason.")
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
         current = registry.aliases_of(gallery.history(version.family)).get(alias)
-        is_judged = alias == CHAMPION and not force and current != version.version
+        check_gates = alias == CHAMPION and not force and current != version.version
         why, remark = "", ""
         if alias == CHAMPION and current is not None:
             remark = replacement_warning(version, gallery.get(version.family, current))
-        if is_judged:
+        if check_gates:
             with platform.catalog() as catalog:
                 if is_open(catalog, version):
-                    what = f"the training of {version.name} has not ended"
-                    hint = "Wait for its end, or add --force and --reason."
-                    raise Conflict(f"{what}, and its gates decide at the end", hint)
+                    what = f"the run of {version.name} has not finished"
+                    hint = "Wait for the run to finish, or add --force and --reason."
+                    raise Conflict(f"{what}, so its gates are still pending", hint)
                 why = held(catalog, gallery, version)
     move: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
     if current == version.version:
@@ -233,7 +233,7 @@ def move_alias(
 def label(
     platform: Platform, reference: str, labels: Mapping[str, str | None], who: str
 ) -> ModelLabels:
-    """Sets labels of a version, or removes those that are None; returns all that it has now."""
+    """Sets a version's labels and returns all of them. None removes a label."""
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
     with control(platform, who) as commands:
@@ -273,7 +273,7 @@ def aliases_then(history: Sequence[AliasMove], moment: int) -> list[AliasAtTime]
 
 
 def rows(gallery: Gallery, versions: Iterable[ModelVersion]) -> Iterator[ListedModel]:
-    """The versions as listings show them, with their aliases."""
+    """Yields a listing row for each version, with its aliases."""
     aliases_by_family: dict[str, dict[str, int]] = {}
     for version in versions:
         if version.family not in aliases_by_family:
@@ -301,17 +301,17 @@ def search(
     limit: int | None = None,
     after: str = "",
 ) -> list[ModelSearchHit]:
-    """The versions for which every condition holds, such as ``auc>0.7`` or ``table=lake.flights``.
+    """Returns the versions that match all conditions, such as ``auc>0.7``.
 
-    The newest come first, or the best by the metric ``sort``. ``after`` is the last version of the
-    page before, as ``FAMILY:VERSION``.
+    Results are newest first, or best first by the metric ``sort``. ``after`` is the last
+    ``FAMILY:VERSION`` of the previous page.
     """
     by, last = sort or "created", None
     if after:
         family, number = registry.read_reference(after)
         if not isinstance(number, int):
-            hint = "Write its last version: FAMILY:VERSION."
-            raise BadInput(f"{after!r} does not end a page", hint)
+            hint = "Pass the last version of the previous page, as FAMILY:VERSION."
+            raise BadInput(f"{after!r} is not a valid page cursor", hint)
         last = family, number
     parts = map(read_condition, conditions)
     query = registry.Search(
@@ -333,7 +333,7 @@ def search(
 
 
 def lineage(gallery: Gallery, version: ModelVersion) -> ModelLineage:
-    """What a version was made from, and the versions that were made from it."""
+    """Returns a version's inputs and the versions derived from it."""
     parents = [f"{version.family}:{number}" for number in version.lineage.parents]
     made_from: ModelSources = {**_provenance(version.lineage), "parents": parents}
     children = gallery.search(registry.having("parent", version.name))

@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
 
 _MOST = 10_000
-"""The newest runs, among which conditions look."""
+"""The number of recent runs that filters search."""
 Run = Annotated[
     str,
-    typer.Argument(metavar="RUN", help="A run, the end of its name, or the version that it made."),
+    typer.Argument(metavar="RUN", help="A run ID, an ID suffix, or the run's model version."),
 ]
 
 
@@ -46,16 +46,16 @@ def list_runs(
     sort: Annotated[
         str, typer.Option(metavar="NAME", help="Sort by a metric, parameter or other value.")
     ] = "",
-    limit: Annotated[int | None, typer.Option(min=1, help="Show at most this many.")] = None,
+    limit: Annotated[int | None, typer.Option(min=1, help="Maximum number of runs.")] = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """List training runs, the newest first."""
+    """List training runs, newest first."""
     from tondo.app.runs.service import run_search
 
     rows = here().runs(model or "", _MOST)
     with usage():
-        chosen = run_search.select(rows, where or ())
-        chosen = run_search.sort(chosen, sort) if sort else chosen
+        matches = run_search.select(rows, where or ())
+        matches = run_search.sort(matches, sort) if sort else matches
     columns: Columns[ListedRun] = {
         "RUN": lambda row: row["run"],
         "PHASE": lambda row: row["phase"],
@@ -68,12 +68,12 @@ def list_runs(
         "BY": lambda row: row["by"],
     }
     none = "No run matches." if rows else "There are no runs yet. Train a model: tondo train MODEL"
-    show_list(chosen[:limit], columns, output, none=none)
+    show_list(matches[:limit], columns, output, none=none)
 
 
 @app.command()
 def show(run: Run, output: OutputOption = Output.table) -> None:
-    """Show everything about one run."""
+    """Show a run's details."""
     data = here().run(run)
     show_one(data, output, lambda: as_yaml({**data, "began": brief(data["began"])}))
 
@@ -81,14 +81,14 @@ def show(run: Run, output: OutputOption = Output.table) -> None:
 @app.command()
 def compare(
     names: Annotated[list[str], typer.Argument(metavar="RUN RUN…", help="Two or more runs.")],
-    equal: Annotated[bool, typer.Option("--equal", help="Also list what is equal.")] = False,
+    equal: Annotated[bool, typer.Option("--equal", help="Also list equal values.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Compare runs: what differs in parameters, code, data and metrics."""
+    """Compare the parameters, code, data and metrics of runs."""
     from tondo.app.runs.service import run_search
 
-    found = [here().run(name) for name in names]
-    data = run_search.compare(found)
+    runs = [here().run(name) for name in names]
+    data = run_search.compare(runs)
     show_one(data, output, lambda: _compared(names, data, has_equal=equal))
 
 
@@ -96,7 +96,7 @@ def compare(
 def follow(run: Run, output: OutputOption = Output.table) -> None:
     """Show the progress of a run until it ends.
 
-    Ctrl-C ends only this command.
+    Ctrl-C stops this command without canceling the run.
     """
     name = here().run(run)["run"]
     with progress(name, in_logs=True) as advance:

@@ -35,7 +35,7 @@ Local = Annotated[
         show_default=False,
     ),
 ]
-Why = Annotated[str, typer.Option("--why", help="The reason, for the record.")]
+Why = Annotated[str, typer.Option("--why", help="The reason, for the audit log.")]
 
 
 class Step(StrEnum):
@@ -60,10 +60,10 @@ def train(
     why: Why = "",
     if_new: Annotated[
         bool,
-        typer.Option("--if-new", help="Make no version if data, code and parameters are the same."),
+        typer.Option("--if-new", help="Skip training if data, code and parameters are unchanged."),
     ] = False,
     first: Annotated[
-        Step | None, typer.Option("--from", help="Run this step and all later ones anew.")
+        Step | None, typer.Option("--from", help="Rerun this step and all later steps.")
     ] = None,
     last: Annotated[
         Step | None, typer.Option("--to", help="Stop after this step, without a new version.")
@@ -89,8 +89,8 @@ def train(
         "ifNew": if_new,
         "run": run_id,
     }
-    done = run_training("train", model, request, project, is_local=local)
-    show_one(done, output, lambda: train_text(done))
+    run = run_training("train", model, request, project, is_local=local)
+    show_one(run, output, lambda: train_text(run))
     show_next()
 
 
@@ -102,7 +102,7 @@ def run_training(
     *,
     is_local: bool | None,
 ) -> FinishedRun:
-    """Runs a training and shows its progress. Ctrl-C cancels it."""
+    """Trains a model and shows progress. Ctrl-C cancels the run."""
     here()._warn_of_other_code(model, project)
     if is_local is None:
         is_local = here()._is_job_driver()
@@ -110,28 +110,28 @@ def run_training(
             is_local = True
             note(f"training in this process, as {why} (--job trains on the cluster)")
     with progress(f"{verb} {model}", in_logs=True) as advance:
-        done = here()._run_to_end(
+        run = here()._run_to_end(
             model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_leave
         )
-    for view in done.get("toMaterialize", ()):
+    for view in run.get("toMaterialize", ()):
         note(f"{view} is not online yet: tondo features materialize {view}")
-    return done
+    return run
 
 
 def _cancel_or_leave(run_id: str) -> None:
-    """Asks on a terminal whether the run should go on; elsewhere the run is cancelled."""
+    """Cancels the run, after asking for confirmation if a terminal is attached."""
     with suppress(KeyboardInterrupt):  # a second Ctrl-C means yes
-        asks = sys.stdin.isatty() and sys.stderr.isatty()
-        if asks and not is_confirmed(f"\nCancel the run {run_id}?"):
+        is_terminal = sys.stdin.isatty() and sys.stderr.isatty()
+        if is_terminal and not is_confirmed(f"\nCancel the run {run_id}?"):
             note(f"It is still running. Follow it: tondo runs follow {run_id}")
             return
     note("cancelling the run")
-    ended = here().cancel_run(run_id)
-    note(f"{run_id}: {ended['phase'].lower()}: {ended['message']}")
+    run = here().cancel_run(run_id)
+    note(f"{run_id}: {run['phase'].lower()}: {run['message']}")
 
 
 def train_text(done: TrainingResult | FinishedRun) -> str:
-    """A new version with its metric and the decision of its gates, or why there is none."""
+    """Formats a run's result: the version, metric and gate decision."""
     if done.get("nothingToDo"):
         return done["why"]
     verdict = "may be promoted" if done["promotable"] else "is held"
@@ -145,13 +145,13 @@ def train_text(done: TrainingResult | FinishedRun) -> str:
     lines += [f"left out: {left_out_text(done['leftOut'])}"] if done["leftOut"] else []
     lines += [f"{service}: {cell(value)}" for service, value in done["baselines"].items()]
     lines += ["it is champion now"] if done["promoted"] else []
-    lines += [f"no picture: {done['noPlot']}"] if done["noPlot"] else []
+    lines += [f"no plot: {done['noPlot']}"] if done["noPlot"] else []
     lines += [f"report: {done['report']}"] if done["report"] else []
     lines += [f"evaluation: {done['page']}"] if done["page"] else []
     return "\n".join(lines)
 
 
 def left_out_text(features: Sequence[str]) -> str:
-    """The features that a model does not read, with the reason."""
-    kinds = "times, maps, and texts that rarely repeat or are always missing"
+    """Formats the features that a model omits, with the reason."""
+    kinds = "times, maps, and strings that rarely repeat or are always missing"
     return f"{', '.join(features)} ({kinds})"

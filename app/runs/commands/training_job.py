@@ -25,11 +25,11 @@ def main(folder: Path) -> int:
     title = f"{'tune' if request.search else 'train'} {request.family}"
     try:
         with progress(title, in_logs=True) as advance:
-            done = run_here(replace(open_platform(), project=STORED), request, advance)
+            result = run_here(replace(open_platform(), project=STORED), request, advance)
     except TondoError as error:
         note(f"Error: {error.what}\nHint: {error.hint}")
         return 1
-    say(train_text(done))
+    say(train_text(result))
     return 0
 
 

@@ -27,7 +27,7 @@ _SHOWN = 10
 
 
 class Method(StrEnum):
-    """How the next trial is chosen."""
+    """The search algorithm."""
 
     tpe = "tpe"
     random = "random"
@@ -41,8 +41,8 @@ def tune(
         typer.Option(
             "--set",
             metavar="K=RANGE",
-            help="What to try: 2..8, 0.01..0.3:log or hist,approx. A single value is kept. "
-            "Default: the ranges of the model.",
+            help="Search range: 2..8, 0.01..0.3:log or hist,approx. A single value is fixed. "
+            "Default: the model's ranges.",
         ),
     ] = None,
     trials: Annotated[int, typer.Option(min=1, help="How many trials to run.")] = 50,
@@ -66,7 +66,7 @@ def tune(
     why: Why = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Find the best hyperparameters of a model, and train and register it with them.
+    """Tune a model's hyperparameters, then train and register the best model.
 
     Trials are compared on the validation rows. Only the best one is tested and registered.
     """
@@ -83,13 +83,13 @@ def tune(
             "maxCost": max_cost,
         },
     }
-    done = run_training("tune", model, request, project, is_local=local)
-    show_one(done, output, lambda: f"{tune_text(done['search'])}\n{train_text(done)}")
+    result = run_training("tune", model, request, project, is_local=local)
+    show_one(result, output, lambda: f"{tune_text(result['search'])}\n{train_text(result)}")
     show_next()
 
 
 def tune_text(search: TuningSummary) -> str:
-    """The best trials, and how the others ended."""
+    """Formats the best trials and a summary of the search."""
     rows = [trial for trial in search["trials"] if trial["state"] == "done"]
     names = list(dict.fromkeys(name for row in rows for name in row["parameters"]))
     head = ["TRIAL", search["metric"].upper(), "NOISE", "ROUNDS", "SECONDS", *names]

@@ -1,6 +1,6 @@
-"""Runs a step with resources or limits of its own in another process, on the cluster if one is up.
+"""Runs steps that have their own resources or limits in a separate process.
 
-Model, rows and the outputs of earlier steps reach that process as files, and so does its result.
+The process runs on the cluster if one is up. Inputs and outputs are passed as files.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ from tondo.training.trainers.port import LateTrainer
 
 _ERROR, _REQUEST, _WORKERS = "error.json", "request.json", "workers.json"
 _RETRIES = 3
-"""How often a step starts again whose node was lost."""
+"""The number of times a step is retried after losing its node."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApartSteps:
-    """Implements Elsewhere for the model in ``file``.
+    """Runs steps of the model in ``file`` in a separate process.
 
     ``connected`` returns Ray, connected to the cluster; without it, steps run on this machine.
     """
@@ -52,15 +52,15 @@ class ApartSteps:
     connected: Callable[[], Any] | None = None
 
     def run(self, step: str, needed: Resources, context: RunContext, inputs: Sequence[Any]) -> Any:
-        """The output of a step that ran in another process; see Elsewhere."""
+        """Runs a step in a separate process and returns its output."""
         folder = context.folder.absolute() / f"apart-{step}"
         shutil.rmtree(folder, ignore_errors=True)
         values, model = StepCache(folder / "values", sys.maxsize), context.model
         settings = {f.name: getattr(model, f.name) for f in fields(model) if f.name not in STEPS}
         values.put("settings", settings)
         values.put("frame", context.frame)
-        for place, value in enumerate(inputs):
-            values.put(f"input-{place}", value)
+        for index, value in enumerate(inputs):
+            values.put(f"input-{index}", value)
         request: dict[str, Any] = {"home": str(self.home), "file": str(self.file)}
         request |= {"run": context.run_id, "step": step, "inputs": len(inputs)}
         (folder / _REQUEST).write_bytes(orjson.dumps(request))
@@ -68,7 +68,7 @@ class ApartSteps:
         if (folder / _WORKERS).exists():
             count(ComputeTime(**orjson.loads((folder / _WORKERS).read_bytes())))
         if limit:
-            hint = f"Raise it in step_resources, or let {step} do less."
+            hint = f"Raise the limit in step_resources, or reduce the work in {step}."
             raise TrainingError(f"the step {step} {limit}", hint)
         if status and (folder / _ERROR).exists():
             failure = ChildFailure.decode((folder / _ERROR).read_bytes())
@@ -80,7 +80,7 @@ class ApartSteps:
         shutil.rmtree(folder)
         return output.value if output else None
 
-    def _run(self, needed: Resources, folder: Path, name: str) -> tuple[int, str]:
+    def _run(self, resources: Resources, folder: Path, name: str) -> tuple[int, str]:
         identity = [f"{name}={value}" for name, value in inherited_variables().items()]
         command = [
             "env",
@@ -90,12 +90,12 @@ class ApartSteps:
             "tondo.app.runs.service.apart_steps",
             str(folder),
         ]
-        limits = folder / "log", needed.time_limit, needed.memory
+        limits = folder / "log", resources.time_limit, resources.memory
         if self.connected is None:
             return run_limited(command, *limits)
         ray = self.connected()
-        options = kept_near(Home(self.home), task_options(needed))
-        task = ray.remote(measured(run_limited, needed.gpus))
+        options = kept_near(Home(self.home), task_options(resources))
+        task = ray.remote(measured(run_limited, resources.gpus))
         running = task.options(name=name, max_retries=_RETRIES, **options).remote(command, *limits)
         try:
             (status, limit), time = ray.get(running)
@@ -106,12 +106,12 @@ class ApartSteps:
             raise
 
 
-def task_options(needed: Resources) -> dict[str, Any]:
-    """The resources as options of a Ray task."""
-    options: dict[str, Any] = {"num_cpus": needed.cpus, "num_gpus": needed.gpus}
-    options |= {"memory": needed.memory} if needed.memory else {}
-    options |= {"accelerator_type": needed.gpu_type} if needed.gpu_type else {}
-    return options | ({"label_selector": needed.labels} if needed.labels else {})
+def task_options(resources: Resources) -> dict[str, Any]:
+    """Converts resources to Ray task options."""
+    options: dict[str, Any] = {"num_cpus": resources.cpus, "num_gpus": resources.gpus}
+    options |= {"memory": resources.memory} if resources.memory else {}
+    options |= {"accelerator_type": resources.gpu_type} if resources.gpu_type else {}
+    return options | ({"label_selector": resources.labels} if resources.labels else {})
 
 
 def _work(folder: Path, request: Mapping[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""Refuses a run that asks for what no node of the cluster has, before it begins to wait for it."""
+"""Rejects runs that no cluster node can fit, so they do not wait forever."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _GPU_TYPE = "accelerator_type:"
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """What a node offers, in Ray's names for resources, and its labels."""
+    """A node's Ray resources and labels."""
 
     resources: Mapping[str, float]
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -29,27 +29,27 @@ class Node:
         )
 
     def text(self) -> str:
-        """The node in words."""
+        """Describes the node's resources."""
         types = [name.removeprefix(_GPU_TYPE) for name in self.resources if _GPU_TYPE in name]
-        about = Resources(
+        capacity = Resources(
             cpus=int(self.resources.get("CPU", 0)),
             gpus=self.resources.get("GPU", 0),
             gpu_type=types[0] if types and self.resources.get("GPU") else "",
             memory=int(self.resources.get("memory", 0)),
             spot=True if self.labels.get(SPOT) == "true" else None,
         )
-        return _text(about)
+        return _text(capacity)
 
 
 def check_fit(model: CanvasModel, nodes: Sequence[Node]) -> None:
-    """Raises BadInput for a step that no node could run, with what the nodes have."""
+    """Raises BadInput, listing the nodes' resources, if a step fits on no node."""
     needs = {"train": model.resources, **model.step_resources}
     for step, needed in needs.items():
         if not any(node.holds(needed) for node in nodes):
             kinds = "; ".join(sorted({node.text() for node in nodes}))
             raise BadInput(
-                f"{model.family}: the step {step} asks for {_text(needed)}, which no node has",
-                f"The nodes of the cluster have: {kinds}. Ask for less, or train with --local.",
+                f"{model.family}: the step {step} requires {_text(needed)}, which no node has",
+                f"The cluster's nodes have: {kinds}. Request less, or train with --local.",
             )
 
 

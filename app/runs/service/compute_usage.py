@@ -1,6 +1,6 @@
-"""Measures the compute time of trainings, and saves it while they run.
+"""Measures the compute time of training runs and saves it periodically.
 
-The saved value is what counts if the process is killed, and where a resumed search continues.
+The saved value is used if the process is killed, and when a search is resumed.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.compute_time import ComputeTime, Meter
 
 USAGE_FILE = "compute.json"
-"""The name of the file in a run's folder."""
+"""The file in a run's folder that stores its compute time."""
 _UNRECORDED = "compute"
-"""The folder beside the runs for work that has none, with files ``TIME-RANDOM-FAMILY.json``."""
+"""The folder of ``TIME-RANDOM-FAMILY.json`` usage files for training outside a run."""
 _SAVE_EVERY_S = 2.0
 
 
 @dataclass(slots=True, eq=False)
 class Usage:
-    """The compute time of one training so far."""
+    """The compute time that a training run has used so far."""
 
     _total: ComputeTime
 
@@ -40,7 +40,7 @@ class Usage:
 
 
 class _ProcessMeter:
-    """Splits this process's time evenly among its trainings, so that none is counted twice."""
+    """Splits this process's time evenly among its runs to avoid double counting."""
 
     def __init__(self) -> None:
         self._lock, self._meter = threading.RLock(), Meter()
@@ -48,8 +48,8 @@ class _ProcessMeter:
 
     def distribute(self) -> None:
         with self._lock:
-            taken = self._meter.taken()
-            new, self._distributed = taken - self._distributed, taken
+            total = self._meter.taken()
+            new, self._distributed = total - self._distributed, total
             count = len(self._running)
             for usage in self._running:
                 usage._total += ComputeTime(new.cpu / count, new.gpu / count)
@@ -72,7 +72,7 @@ _process = _ProcessMeter()
 
 @contextmanager
 def metered(file: Path) -> Iterator[Usage]:
-    """Adds the compute time of the block to that in ``file``, every few seconds and at the end."""
+    """Adds the block's compute time to ``file``, every few seconds and on exit."""
     usage, stop = Usage(saved_usage(file) or ComputeTime()), threading.Event()
 
     def save() -> None:
@@ -98,23 +98,23 @@ def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
     """A new usage file for work that trains without a run, such as a rebuild."""
     folder, now = home.training / _UNRECORDED, clock.now()
     folder.mkdir(parents=True, exist_ok=True)
-    for began, _, file in _unrecorded_files(home):
-        if began < now - WINDOW:
+    for started_at, _, file in _unrecorded_files(home):
+        if started_at < now - WINDOW:
             file.unlink(missing_ok=True)
     return folder / f"{now}-{token_hex(4)}-{family}.json"
 
 
 def unrecorded_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
-    """The model family and compute time of all such work since a time (UTC µs)."""
-    for began, family, file in _unrecorded_files(home):
-        if began >= since and (time := saved_usage(file)) is not None:
+    """Yields the family and compute time of training outside runs ``since`` (UTC µs)."""
+    for started_at, family, file in _unrecorded_files(home):
+        if started_at >= since and (time := saved_usage(file)) is not None:
             yield family, time
 
 
 def _unrecorded_files(home: Home) -> Iterator[tuple[int, str, Path]]:
     for file in (home.training / _UNRECORDED).glob("[0-9]*-*-*.json"):
-        began, _, family = file.stem.split("-", 2)
-        yield int(began), family, file
+        started_at, _, family = file.stem.split("-", 2)
+        yield int(started_at), family, file
 
 
 def saved_usage(file: Path) -> ComputeTime | None:

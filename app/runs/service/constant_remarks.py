@@ -1,4 +1,4 @@
-"""Remarks on the conditions of a model whose constants match no row."""
+"""Warns about constants in a model's conditions that match no rows."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tondo.training.spine import spine_table
 def model_constant_remarks(
     model: CanvasModel, plan: ServicePlan, lake: Lake, folder: Path
 ) -> list[str]:
-    """The remarks on its features, columns, labels and row filter; ``folder`` has its rows."""
+    """Checks a model's features, columns, labels and filter; ``folder`` is its training set."""
     training_set = load_training_set(folder)
     check = ConstantCheck(lake, training_set.snapshots)
     outputs = check.add_plan(plan, training_set.path)

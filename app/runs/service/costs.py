@@ -1,4 +1,4 @@
-"""What training runs and predictions take and cost, by the prices in the settings."""
+"""Computes the cost of training runs and predictions from the configured prices."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _PREDICTIONS = 1_000
 
 
 def cost_of(time: ComputeTime, prices: TrainingSettings) -> float | None:
-    """The cost in the currency of the prices; None if one that it needs is not known."""
+    """Returns the cost of compute time, or None if a required price is not set."""
     parts = (time.cpu, prices.cpu_hour_price), (time.gpu, prices.gpu_hour_price)
     if any(seconds and not price for seconds, price in parts):
         return None
@@ -20,7 +20,7 @@ def cost_of(time: ComputeTime, prices: TrainingSettings) -> float | None:
 
 
 def run_costs(time: ComputeTime, prices: TrainingSettings) -> RunCosts:
-    """What is recorded with a run."""
+    """Returns the compute time and cost to record with a run."""
     return {
         "cpuSeconds": round(time.cpu, 2),
         "gpuSeconds": round(time.gpu, 2),
@@ -29,7 +29,7 @@ def run_costs(time: ComputeTime, prices: TrainingSettings) -> RunCosts:
 
 
 def prediction_costs(version: ModelVersion, prices: TrainingSettings) -> PredictionCosts:
-    """What 1,000 predictions of a version take and cost; empty if it was not measured."""
+    """Returns the CPU time and cost of 1,000 predictions; empty if not measured."""
     if "row_us" not in version.profile:
         return {}
     seconds = version.profile["row_us"] * _PREDICTIONS / 1e6
@@ -38,5 +38,5 @@ def prediction_costs(version: ModelVersion, prices: TrainingSettings) -> Predict
 
 
 def _short(number: float) -> float:
-    """With as many digits as mean something."""
+    """Rounds to three significant digits."""
     return float(f"{number:.3g}")

@@ -1,4 +1,4 @@
-"""Runs a command in a process of its own, and ends it if it exceeds a limit."""
+"""Runs a command in a subprocess, and kills it if it exceeds a limit."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _WATCH_SECONDS = 0.2
 def run_limited(
     command: Sequence[str], log: Path, time_limit: int = 0, memory: int = 0
 ) -> tuple[int, str]:
-    """The exit status, and the limit that ended the process, if one did.
+    """Runs a command; returns its exit status and the exceeded limit, or "" if none.
 
-    ``time_limit`` is in µs and ``memory`` in bytes, its children included; 0 is no limit. The
-    process ends with this one's wait for it, also if that is interrupted.
+    ``time_limit`` is in µs. ``memory`` is in bytes and includes child processes. 0 means no limit.
+    The subprocess is killed if the caller is interrupted.
     """
     started = time.monotonic()
     with log.open("wb") as output:

@@ -42,7 +42,7 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
 
 
 def latest_sent(platform: Platform, family: str) -> Path | None:
-    """The project that was last sent to train a version, unless it was applied from here."""
+    """Returns the family's latest uploaded project; None if the family was applied locally."""
     with platform.catalog() as catalog:
         applied = catalog.find("ModelFamily", family)
     if applied is not None and applied.resource.origin:
@@ -54,13 +54,13 @@ def latest_sent(platform: Platform, family: str) -> Path | None:
 
 
 def sent_for(home: Home, run_id: str) -> Path | None:
-    """The project that was sent for a run, if one was."""
+    """Returns the project uploaded for a run, if any."""
     folder = sent_to(home, run_id)
     return folder if run_id and folder.is_dir() else None
 
 
 def sent_to(home: Home, run_id: str) -> Path:
-    """Where the project is that is sent for a run."""
+    """Returns the directory for a run's uploaded project."""
     return home.training / run_id / "project"
 
 
@@ -78,7 +78,7 @@ def _find(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
 
 
 def _projects(catalog: Catalog, project: str) -> list[Path]:
-    """Where to look for a model. Looking runs code, so other projects are left out if possible."""
+    """Returns the folders to search. Searching runs code, so it avoids other projects."""
     here = Path.cwd()
     projects = [each for each in catalog.resources("Project") if project in ("", each.name)]
     applied = [Path(each.origin) for each in projects if each.origin]
@@ -88,7 +88,7 @@ def _projects(catalog: Catalog, project: str) -> list[Path]:
 
 
 def own_model(platform: Platform, file: Path) -> CanvasModel:
-    """The model in a file, with the stored names of what it reads and of its family."""
+    """Loads a model and resolves its family, services and table to their stored names."""
     with user_errors(import_folders(file)[1]):
         model = load_model(file)
     names = platform.names(TABLE, "FeatureService", "ModelFamily")

@@ -1,4 +1,4 @@
-"""What a training run is asked to do, as it is kept in the run's folder."""
+"""The request for a training run, which is stored in the run's folder."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from tondo.app.installation.run_lookup import REQUEST_FILE
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """What ``tondo tune`` was asked for.
+    """The options of a hyperparameter search.
 
-    ``space`` has ranges by parameter, as text; empty, it is that of the model. ``duration`` is in
-    µs, ``cost`` in the currency of the settings' prices; None means no limit.
+    ``space`` maps parameters to range strings, and defaults to the model's ranges. ``duration`` is
+    in µs and ``cost`` in the currency of the configured prices; None means no limit.
     """
 
     space: Mapping[str, str] = field(default_factory=dict)
@@ -34,16 +34,22 @@ class Search:
 
 @dataclass(frozen=True, slots=True)
 class RunRequest:
-    """A training request; an empty ``run_id`` is replaced by a new one.
+    """A request to train or import a model.
 
-    With ``file``, nothing is trained: the file is the model. ``by`` is who asked, by default the
-    user of this process. ``first`` is the first step that must run anew. With ``last``, the step to
-    stop after, or a ``sample`` of the rows, no version is registered. With ``if_new``, a run that
-    would repeat a version makes none. With ``search``, the best settings are found first.
-    ``fill`` takes the place of missing values in a ``file`` that cannot read those, and
-    ``learned_until`` (UTC µs) is when the newest row happened that it learned from, if known.
-    ``positive_class`` and ``classes`` say what the classes of a ``file`` mean, and ``model_output``
-    which of its outputs to serve.
+    Attributes:
+        run_id: The run's ID, generated if empty.
+        file: A model file to import instead of training.
+        by: The requester. Defaults to the current user.
+        first: The first step to rerun, bypassing the cache.
+        last: The step to stop after. No version is registered.
+        sample: The sample size to train on. No version is registered.
+        if_new: Skip training if a version already has the same inputs.
+        search: The hyperparameter search to run first.
+        fill: Replaces missing values for a ``file`` that does not support them.
+        learned_until: The time (UTC µs) of the ``file``'s newest training row, if known.
+        positive_class: The ``file``'s class whose probability is returned.
+        classes: The family's classes in the ``file``'s order.
+        model_output: The ``file``'s outputs to serve.
     """
 
     family: str
@@ -68,8 +74,8 @@ class RunRequest:
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
             raise BadInput(
-                "a part of a run, or one on a sample, makes no version to promote",
-                "Leave out --promote, or --to and --sample.",
+                "a partial or sampled run creates no version to promote",
+                "Remove --promote, or remove --to and --sample.",
             )
         if self.sample:
             from tondo.training.sampling import sample_share  # which loads pandas
@@ -82,9 +88,9 @@ class RunRequest:
         return bool(self.last or self.sample)
 
     def spec(self, job: str) -> dict[str, Any]:
-        """What is recorded of it with the run, whose Ray job has this name, or none."""
-        about = {"model": self.family, "settings": dict(self.settings)}
-        return about | {"job": job, "why": self.why}
+        """Returns the Run resource's spec. ``job`` is the Ray job ID, or empty."""
+        fields = {"model": self.family, "settings": dict(self.settings)}
+        return fields | {"job": job, "why": self.why}
 
 
 def job_of(run_id: str) -> str:
@@ -104,13 +110,13 @@ def new_run_id(family: str) -> str:
 
 
 def keep_request(folder: Path, request: RunRequest) -> None:
-    """Writes a request into the folder of its run, for the run's process and for later."""
+    """Saves a request in its run's folder."""
     folder.mkdir(parents=True, exist_ok=True)
     write_whole(folder / REQUEST_FILE, asdict(request))
 
 
 def kept_request(folder: Path) -> RunRequest:
-    """The request in the folder of a run."""
+    """Loads the request from a run's folder."""
     data = orjson.loads((folder / REQUEST_FILE).read_bytes())
     paths = {name: data[name] and Path(data[name]) for name in ("project", "file")}
     search = None if data["search"] is None else Search(**data["search"])

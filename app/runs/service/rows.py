@@ -1,4 +1,4 @@
-"""Joins the rows that a model learns from with its features."""
+"""Joins a model's training rows with their features."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class RowSource:
     def frames(
         self, plans: Mapping[str, ServicePlan], champion: Package | None, gallery: Gallery
     ) -> dict[str, TrainingFrame]:
-        """The joined rows for these services, by name; with what the champion needs of a row."""
+        """Returns the joined rows by service, including the champion's input columns."""
         needed = list(plans.values())
         if champion is not None:
             names = {*champion.plan.key_columns, *champion.plan.request_columns}
@@ -77,8 +77,8 @@ class RowSource:
         """The served features of the model's own service; baselines only use its columns."""
         if self.sample:
             raise BadInput(
-                f"{self.model.family} learns from served features, which are not joined",
-                "Leave out --sample: such a run is quick on all rows.",
+                f"{self.model.family} trains on served features, which are not joined",
+                "Remove --sample: without a join, training on all rows is fast.",
             )
         self.report(Progress("read the prediction log"))
         plan = plans[self.model.service]
@@ -133,7 +133,7 @@ class RowSource:
     def champion_join(self, frames: Iterable[TrainingFrame]) -> comparison.Join:
         """Joins a champion's own features with rows of these frames.
 
-        The comparison is fair although their meaning may have changed. Tables that the frames do
+        This keeps the comparison fair if the features were redefined. Tables that the frames do
         not read are joined in their latest snapshot.
         """
         lake, spine = self.platform.lake(), self.model.spine
@@ -141,15 +141,15 @@ class RowSource:
         join = self._join()
         snapshots = ChainMap(*(frame.record["snapshots"] for frame in frames))
 
-        def joined(plan: ServicePlan, rows: pa.Table) -> pa.Table:
-            read = {**read_snapshots(plan, lake), **snapshots}
+        def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
+            pinned = {**read_snapshots(plan, lake), **snapshots}
             with tempfile.TemporaryDirectory(dir=self.folder) as folder:
                 source, target = Path(folder, "spine.parquet"), Path(folder, "joined.parquet")
                 pq.write_table(rows, source)
-                join(plan, source, target, time_column=time, snapshots=read)
+                join(plan, source, target, time_column=time, snapshots=pinned)
                 return pq.read_table(target)
 
-        return joined
+        return join_rows
 
     def _join(self) -> Join:
         if self.cluster is None:

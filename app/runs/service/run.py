@@ -1,4 +1,4 @@
-"""One training run, from the request to its record."""
+"""Executes a training run and records its outcome."""
 
 from __future__ import annotations
 
@@ -88,13 +88,13 @@ _RECORDED: Final = (
     "held",
     "inputs",
 )
-"""The parts of a result that are recorded with the run, to search and compare runs by."""
+"""The result fields stored with a run for searching and comparing."""
 
 
 class ProgressText:
     """Turns reports into text: ``train: auc 0.7123, 84,000 rows/s``.
 
-    The rate is that since the first progress of the step, as workers take a while to start.
+    The rate is measured from the step's first update, as workers take a while to start.
     ``clock`` returns seconds.
     """
 
@@ -104,7 +104,7 @@ class ProgressText:
         self._first, self._since = 0, 0.0
 
     def __call__(self, progress: Progress) -> str:
-        """The step, and after a colon what changes while it lasts."""
+        """Formats the step name with its current metrics and throughput."""
         if progress.step != self._step:
             self._step, self._rows, self._first = progress.step, 0, 0
         self._rows = progress.rows or self._rows
@@ -120,7 +120,7 @@ class ProgressText:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One run with everything it needs. With ``recorded_inputs``, it joins no rows.
+    """A training run and its dependencies. ``recorded_inputs`` skips the feature join.
 
     ``code`` is the state of the model's code when it was read.
     """
@@ -138,7 +138,7 @@ class Run:
 
     @property
     def folder(self) -> Path:
-        """Where the run keeps its files."""
+        """The run's working directory."""
         return self.platform.home.training / self.request.run_id
 
     def recorded(self) -> TrainingResult:
@@ -156,7 +156,7 @@ class Run:
                 is_same = bool(result.get("nothingToDo"))
                 is_new = bool(result["version"]) and not is_same
                 why = f"version {result['version']}: {result['why']}" if is_new else result["why"]
-                write_result(self.folder, result)  # first, as those who wait look at the record
+                write_result(self.folder, result)  # before the status, which clients poll
                 self._record(UNCHANGED if is_same else SUCCEEDED, why, usage, **detail)
         except BaseException as error:
             interrupted = run_folder.interruption(self.folder, error)
@@ -170,7 +170,7 @@ class Run:
         return result
 
     def _record_end(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
-        with suppress(TondoError):  # the reason for the end says more than this one
+        with suppress(TondoError):  # do not mask the original error
             self._record(phase, message, usage, **detail)
 
     def _result(self) -> TrainingResult:
@@ -182,13 +182,13 @@ class Run:
             check_left_out(model, self._rows.plans()[model.service])
         if self.request.search is not None:
             check_search(self.request.search, model, self.platform.settings)
-        if self.cluster is not None and self.cluster.owned:  # a joined one may still grow
+        if self.cluster is not None and self.cluster.owned:  # an external one may scale up
             check_fit(model, nodes_of(connect(self.cluster)))
         return self._result_of(model)
 
-    def _imported(self, given: Path) -> TrainingResult:
+    def _imported(self, path: Path) -> TrainingResult:
         plan = self._rows.plans()[self.model.service]
-        with unpacked(given) as (file, logged):
+        with unpacked(path) as (file, logged):
             names, family = logged.columns, self.model
             model = replace(self.model, parameters={**self.model.parameters, IMPORTED: file.name})
             model = in_signed_order(model, names, plan)
@@ -271,7 +271,7 @@ class Run:
         )
 
     def _ports(self, gallery: Gallery) -> RunPorts:
-        reach = partial(connect, self.cluster) if self.cluster else None
+        connect_ray = partial(connect, self.cluster) if self.cluster else None
         trainer: Trainer = LateTrainer(partial(trainer_of, self.platform, self.model, self.cluster))
         return RunPorts(
             gallery,
@@ -281,12 +281,12 @@ class Run:
             self._report,
             baseline_trainer=LateTrainer(partial(near_trainer, self.model)),
             commit=partial(run_folder.commit, self.folder),
-            elsewhere=ApartSteps(self.platform.home.root, self.file, reach).run,
+            elsewhere=ApartSteps(self.platform.home.root, self.file, connect_ray).run,
         )
 
     def _inputs(self, gallery: Gallery) -> RunInputs:
         rows, champion, learned = self._rows, None, None
-        most_lost = self.platform.settings.training.max_loss
+        max_loss = self.platform.settings.training.max_loss
         version: ModelVersion | None = None
         recorded: dict[str, float | None] = {}
         with suppress(NotFound), self.platform.catalog() as catalog:
@@ -299,7 +299,7 @@ class Run:
             inputs = self.recorded_inputs
             join = rows.champion_join(inputs.frames.values())
             inputs = replace(inputs, champion=champion, champion_learned=learned, join=join)
-            inputs = replace(inputs, most_lost=most_lost, champion_recorded=recorded)
+            inputs = replace(inputs, most_lost=max_loss, champion_recorded=recorded)
             return self._with_label(inputs, version)
         plans = rows.plans()
         frames = rows.frames(plans, champion, gallery)
@@ -315,7 +315,7 @@ class Run:
             caching=self._caching(),
             join=rows.champion_join(frames.values()),
             champion_learned=learned,
-            most_lost=most_lost,
+            most_lost=max_loss,
             champion_recorded=recorded,
         )
         return self._with_label(inputs, version)
@@ -337,12 +337,12 @@ class Run:
         return replace(inputs, label=definition, label_change=change)
 
     def _caching(self) -> Caching | None:
-        """The cache of step outputs; none for an imported file, which no step has made."""
-        most = self.platform.settings.training.cache_bytes
-        if self.request.file is not None or not most:
+        """Returns the step cache, or None if it is disabled or the model is imported."""
+        max_bytes = self.platform.settings.training.cache_bytes
+        if self.request.file is not None or not max_bytes:
             return None
         project = Project(self.file, import_folders(self.file))
-        return Caching(StepCache(self.platform.home.steps, most), project, self.request.first)
+        return Caching(StepCache(self.platform.home.steps, max_bytes), project, self.request.first)
 
     def _promoted(self, result: RunResult, gallery: Gallery) -> bool:
         if not self.request.promote or not isinstance(result.decision, Promote):
@@ -350,7 +350,7 @@ class Run:
         family, number = result.version.family, result.version.version
         current = aliases_of(gallery.history(family)).get(CHAMPION)
         if current != number:
-            why = f"{result.decision.why}; asked for by {self.request.by or whoami()}"
+            why = f"{result.decision.why}; requested by {self.request.by or whoami()}"
             actor = f"run {self.request.run_id}"
             gallery.move_alias(family, CHAMPION, number, current, actor=actor, reason=why)
         return True
@@ -361,7 +361,7 @@ class Run:
         write_progress(self.folder, step, progress.done, progress.total)
 
     def _record(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
-        about = {
+        base = {
             "by": self.request.by or whoami(),
             "parameters": self.model.settings(),
             "code": asdict(self.code),
@@ -369,6 +369,6 @@ class Run:
         }
         if phase != RUNNING:
             detail |= run_costs(usage.total(), self.platform.settings.training)
-        status = run_status(phase, message, self.platform.clock.now(), about | detail)
+        status = run_status(phase, message, self.platform.clock.now(), base | detail)
         spec = self.request.spec(current_job())
         record_run(self.commands, self.request.run_id, spec, status)

@@ -1,7 +1,6 @@
-"""What a run and other processes tell each other through the run's folder.
+"""Coordinates a run with other processes through files in the run's folder.
 
-This works for every run, also for one that trains in a process of its own while the platform is
-down. That process has the catalog to itself, so no other process can reach it there.
+This also works while the platform is down, when a local run holds the catalog exclusively.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ _POLL_SECONDS = 0.25
 
 @contextmanager
 def at_work(folder: Path) -> Iterator[None]:
-    """Marks the run as going on until the block ends, or the process, however it ends."""
+    """Marks the run as active until the block or the process exits."""
     with (folder / _LOCK).open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
@@ -43,12 +42,12 @@ def is_at_work(folder: Path) -> bool:
 
 
 def has_exited(folder: Path) -> bool:
-    """Whether the run has had a process, which is no longer alive."""
+    """Returns whether the run's process started and has since exited."""
     return (folder / _LOCK).exists() and not is_at_work(folder)
 
 
 def last_sign(folder: Path) -> int:
-    """When the run last wrote into its folder (UTC µs); 0 if it has none."""
+    """Returns when the run's folder was last modified (UTC µs), or 0 if it is missing."""
     try:
         return folder.stat().st_mtime_ns // 1_000
     except OSError:
@@ -56,9 +55,9 @@ def last_sign(folder: Path) -> int:
 
 
 def settle(folder: Path, cancelled_by: str = "") -> str:
-    """Decides how a run ends: it registers a version, or someone has cancelled it.
+    """Atomically decides whether a run registers its version or is canceled.
 
-    The first to call this decides. Returns who cancelled the run, or nothing if it registers.
+    The first caller wins. Returns who canceled the run, or "" if it registers.
     """
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / _END
@@ -68,12 +67,12 @@ def settle(folder: Path, cancelled_by: str = "") -> str:
 
 
 def reopen(folder: Path) -> None:
-    """Lets a run that was interrupted or cancelled go on. Nothing may be at work in it."""
+    """Allows an interrupted or canceled run to resume. The run must not be active."""
     (folder / _END).unlink(missing_ok=True)
 
 
 def cancelled_by(folder: Path) -> str:
-    """Who cancelled the run; empty if it was not cancelled."""
+    """Returns the user who canceled the run, or "" if it was not canceled."""
     try:
         return (folder / _END).read_text()
     except FileNotFoundError:
@@ -81,9 +80,9 @@ def cancelled_by(folder: Path) -> str:
 
 
 def commit(folder: Path) -> None:
-    """Must be called before the version is registered: it cannot be cancelled afterwards.
+    """Prevents any later cancellation. Call this before registering the version.
 
-    Raises Cancelled if someone has. Inside ``cancellable``, Ctrl-C has no effect afterwards.
+    Raises Cancelled if the run is already canceled. Inside ``cancellable``, Ctrl-C is then ignored.
     """
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -95,18 +94,18 @@ def commit(folder: Path) -> None:
 def cancellable(folder: Path) -> Iterator[None]:
     """Raises Cancelled in the block soon after someone cancels the run.
 
-    Outside the main thread, which alone can be interrupted, the run only ends at ``commit``.
+    Only the main thread can be interrupted. In other threads, the run stops at ``commit``.
     """
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    before = {each: signal.getsignal(each) for each in (signal.SIGINT, signal.SIGUSR1)}
+    handlers = {signum: signal.getsignal(signum) for signum in (signal.SIGINT, signal.SIGUSR1)}
     stop = threading.Event()
 
     def interrupt(number: int, frame: Any) -> None:
         # Ray Train has a handler of its own for Ctrl-C, which stops its workers.
         ctrl_c = signal.getsignal(signal.SIGINT)
-        if callable(ctrl_c) and ctrl_c is not before[signal.SIGINT]:
+        if callable(ctrl_c) and ctrl_c is not handlers[signal.SIGINT]:
             with suppress(SystemExit):
                 ctrl_c(number, frame)
         raise _cancelled(folder, cancelled_by(folder))
@@ -119,8 +118,8 @@ def cancellable(folder: Path) -> Iterator[None]:
     finally:
         stop.set()
         watcher.join()
-        for each, handler in before.items():
-            signal.signal(each, handler)
+        for signum, handler in handlers.items():
+            signal.signal(signum, handler)
 
 
 def interruption(folder: Path, error: BaseException) -> BaseException | None:

@@ -1,4 +1,4 @@
-"""Keeps the run ids that callers choose apart from those of other projects."""
+"""Prevents user-chosen run IDs from colliding across projects."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tondo.app.operations.project_lookup import families_in, home_of
 
 
 def allocate_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:
-    """The id for a new run of a family; "" stays "". Raises Conflict if it is in use.
+    """Returns a new run's ID, or "" if none was requested. Raises Conflict if it is in use.
 
     An id gets the family as a prefix if another project has it, or if it looks like an id of
     another project's model: schedules and rules find their runs by the start of the id.
@@ -24,5 +24,5 @@ def allocate_run_id(platform: Platform, who: Identity, family: str, requested: s
         is_foreign = not all(who.may(Role.DEVELOPER, project) for project in projects)
         run_id = f"{family}-{requested}" if is_foreign else requested
         if catalog.find("Run", run_id) is not None:
-            raise Conflict(f"there is a run {run_id} already", "Choose another id.")
+            raise Conflict(f"run {run_id} already exists", "Choose another id.")
     return run_id

@@ -1,4 +1,4 @@
-"""The result of a run as data, and whether a run would make the same model again."""
+"""Builds run results, and detects runs that would duplicate an existing version."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def registered(
 
 
 def unregistered(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingResult:
-    """The same for steps that register no version; with metrics if the last was ``evaluate``."""
+    """Builds the result of a partial or sampled run, with metrics if ``evaluate`` ran."""
     why = f"tried on a sample of {sample}" if sample else f"stopped after {stepper.done[-1].name}"
     evaluation = stepper.outputs.get("evaluate")
     metrics = {} if evaluation is None else evaluation.value.numbers()
@@ -88,13 +88,13 @@ def unregistered(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingR
 
 
 def inputs_digest(model: CanvasModel, inputs: RunInputs) -> str:
-    """A digest of all that decides what a run learns: parameters, code, and the joined rows."""
+    """Returns a digest of a run's parameters, code and joined rows."""
     rows = sorted(frame_digest(frame) for frame in inputs.frames.values())
     return hashlib.sha256(canonical([*_code(model, inputs), *rows])).hexdigest()[:16]
 
 
 def _code(model: CanvasModel, inputs: RunInputs) -> list[Any]:
-    """The definition of the model and the code of its steps, else every file beside it."""
+    """Fingerprints the model's definition and step code, falling back to its whole folder."""
     if inputs.caching is not None:
         try:
             definition = definition_data(seen_by("evaluate", model, ()))
@@ -106,14 +106,14 @@ def _code(model: CanvasModel, inputs: RunInputs) -> list[Any]:
 
 
 def version_from(platform: Platform, digest: str) -> int | None:
-    """The version that a run made from the same inputs, if there is one."""
+    """Returns the version that was trained from inputs with this digest, if any."""
     with platform.catalog() as catalog:
         details = [run.status.detail for run in catalog.in_phase("Run", SUCCEEDED)]
     return next((each["version"] for each in details if each.get("inputs") == digest), None)
 
 
 def nothing_new(family: str, version: int, run_id: str) -> TrainingResult:
-    """The result of a run that made no version, because it would be the same again."""
+    """Builds the result of a run that was skipped because its inputs are unchanged."""
     why = f"nothing new: version {version} has the same data, code and parameters"
     return {
         "run": run_id,

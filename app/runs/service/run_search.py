@@ -1,4 +1,4 @@
-"""Selects, sorts and compares runs by anything that is known about them."""
+"""Filters, sorts and compares training runs."""
 
 from __future__ import annotations
 
@@ -31,46 +31,46 @@ _COMPARED = (
 
 
 def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedRun]:
-    """The runs for which every condition holds, such as ``auc>0.7`` or ``by=robin``.
+    """Returns the runs that match all conditions, such as ``auc>0.7`` or ``by=robin``.
 
     A run without the value does not match. Raises BadInput for a name that no run has.
     """
     selected = list(runs)
     for text in conditions:
-        name, sign, value = read_condition(text)
+        name, op, value = read_condition(text)
         _check_name(runs, name)
-        selected = [run for run in selected if _holds(name, value_of(run, name), sign, value)]
+        selected = [run for run in selected if _holds(name, value_of(run, name), op, value)]
     return selected
 
 
 def read_condition(text: str) -> tuple[str, str, str]:
-    """The name, the sign and the value of a condition such as ``auc>0.7``. Raises BadInput."""
+    """Splits a condition like ``auc>0.7`` into name, operator and value. Raises BadInput."""
     parts = _CONDITION.fullmatch(text)
     if parts is None:
         hint = "Write NAME, one of = != < <= > >= ~ (contains), and a value: auc>0.7."
         raise BadInput(f"{text!r} is not a condition", hint)
-    name, sign, value = parts.groups()
-    return name, sign, value
+    name, op, value = parts.groups()
+    return name, op, value
 
 
 def sort(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
-    """The runs by a value, best metrics first; those without it come last, in their order."""
+    """Sorts runs by a field, best metric first. Runs without the field come last."""
     _check_name(runs, name)
     valued = [run for run in runs if value_of(run, name) is not None]
     keys = _alike(name, *(value_of(run, name) for run in valued))
     order = sorted(range(len(valued)), key=keys.__getitem__, reverse=name in RISING)
     others = [run for run in runs if value_of(run, name) is None]
-    return [*(valued[place] for place in order), *others]
+    return [*(valued[index] for index in order), *others]
 
 
 def value_of(run: Mapping[str, Any], name: str) -> Any:
-    """A value by its name: a field of the run, else a metric, else a parameter."""
-    places = (run, *(run.get(group) or {} for group in _GROUPS))
-    return next((place[name] for place in places if name in place), None)
+    """Looks up a name in a run's fields, then its metrics, then its parameters."""
+    scopes = (run, *(run.get(group) or {} for group in _GROUPS))
+    return next((scope[name] for scope in scopes if name in scope), None)
 
 
 def compare(runs: Sequence[RunDetails]) -> RunComparison:
-    """The values that differ between the runs, each with one value per run, and the equal ones."""
+    """Splits the runs' fields into differing and equal values."""
     facts = [dict(_flat({name: run.get(name) for name in _COMPARED})) for run in runs]
     all_names = dict.fromkeys(name for each in facts for name in each)
     names = sorted(all_names, key=lambda name: _COMPARED.index(name.partition(".")[0]))
@@ -82,12 +82,12 @@ def compare(runs: Sequence[RunDetails]) -> RunComparison:
     }
 
 
-def _flat(data: Mapping[str, Any], before: str = "") -> Iterable[tuple[str, Any]]:
+def _flat(data: Mapping[str, Any], prefix: str = "") -> Iterable[tuple[str, Any]]:
     for name, value in data.items():
         if isinstance(value, Mapping):
-            yield from _flat(value, f"{before}{name}.")
+            yield from _flat(value, f"{prefix}{name}.")
         else:
-            yield f"{before}{name}", value
+            yield f"{prefix}{name}", value
 
 
 def _is_same(values: Sequence[Any]) -> bool:
@@ -95,21 +95,21 @@ def _is_same(values: Sequence[Any]) -> bool:
 
 
 def _check_name(runs: Sequence[ListedRun], name: str) -> None:
-    known = {key for run in runs for place in (run, *(run[g] for g in _GROUPS)) for key in place}
-    if runs and name not in known:
-        raise BadInput(f"no run has {name!r}", did_you_mean(name, known - set(_GROUPS), "names"))
+    names = {key for run in runs for scope in (run, *(run[g] for g in _GROUPS)) for key in scope}
+    if runs and name not in names:
+        raise BadInput(f"no run has {name!r}", did_you_mean(name, names - set(_GROUPS), "names"))
 
 
-def _holds(name: str, value: Any, sign: str, text: str) -> bool:
+def _holds(name: str, value: Any, op: str, text: str) -> bool:
     if value is None:
         return False
-    if sign == "~":
+    if op == "~":
         return text.lower() in str(value).lower()
-    return _OPERATORS[sign](*_alike(name, value, text))
+    return _OPERATORS[op](*_alike(name, value, text))
 
 
 def _alike(name: str, *values: Any) -> list[Any]:
-    """The values as times, as numbers if all are, else as text."""
+    """Converts values to one comparable type: time, number or string."""
     if name == _TIME:
         return [read_moment(value) for value in values]
     try:

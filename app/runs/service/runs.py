@@ -1,4 +1,4 @@
-"""Training runs: listed, described and cancelled."""
+"""Lists, describes and cancels training runs."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ def runs(
     is_shown: Callable[[Resource], bool] = lambda run: True,
     limit: int | None = None,
 ) -> list[ListedRun]:
-    """The runs that are to be shown, the newest first."""
+    """Lists the runs that pass a filter, newest first."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        shown = (run for run in _newest(catalog) if is_shown(run.resource))
-        runs = (current_state(platform, run) for run in islice(shown, limit))
+        hits = (run for run in _newest(catalog) if is_shown(run.resource))
+        runs = (current_state(platform, run) for run in islice(hits, limit))
         # Release 0.1 recorded metrics in the registry only.
         return [
             _row(r, None if "metrics" in r.status.detail else _version_of(gallery, r)) for r in runs
@@ -62,7 +62,7 @@ def runs(
 
 
 def _newest(catalog: Catalog) -> Iterator[Stored]:
-    """All runs, the newest first. Few of thousands are shown, so only some are read at a time."""
+    """Yields runs newest first, reading in pages because callers usually need only a few."""
     offset = 0
     while runs := catalog.newest("Run", _AT_ONCE, offset):
         yield from runs
@@ -70,7 +70,7 @@ def _newest(catalog: Catalog) -> Iterator[Stored]:
 
 
 def describe(platform: Platform, run: Stored) -> RunDetails:
-    """Everything that is known about a run, and about the version that it made."""
+    """Returns the details of a run and its model version."""
     with platform.gallery() as gallery:
         version = _version_of(gallery, run)
     row, outputs = _row(run, version), RunOutputs()
@@ -79,7 +79,7 @@ def describe(platform: Platform, run: Stored) -> RunDetails:
         outputs["progress"] = latest_progress(folder)
     elif run.status.phase == FAILED and (error := read_error(folder)):
         outputs["error"] = {"type": type(error).__name__, "what": error.what, "hint": error.hint}
-        row["message"] = error.what  # the status has it without values from rows
+        row["message"] = error.what  # the status message has row values redacted
     elif run.status.phase in (SUCCEEDED, UNCHANGED):
         with suppress(FileNotFoundError):  # it is from another machine
             outputs["result"] = training_result(folder)
@@ -116,7 +116,7 @@ def find_run(platform: Platform, text: str) -> Stored:
 
 
 def current_state(platform: Platform, run: Stored) -> Stored:
-    """The run, as failed if its process died while the platform was down.
+    """Returns the run, marked as failed if its process died while the platform was down.
 
     While the platform is up, its control plane finds such runs and records what became of them.
     """
@@ -128,7 +128,7 @@ def current_state(platform: Platform, run: Stored) -> Stored:
 
 
 def without_process(home: Home, settings: Settings, run: Stored) -> Stored:
-    """The run as it is after the death of its process: failed, or cancelled if it was to be."""
+    """Marks a run whose process died as failed, or as canceled if that was requested."""
     folder = home.training / run.resource.name
     by = cancelled_by(folder)
     phase, message = (CANCELLED, f"cancelled by {by}") if by else (FAILED, LOST)
@@ -140,14 +140,14 @@ def without_process(home: Home, settings: Settings, run: Stored) -> Stored:
 
 
 def cancel(platform: Platform, name: str) -> ListedRun | RunState:
-    """Cancels a run, in whichever process it is, and waits for its end.
+    """Cancels a run in any process and waits for it to stop.
 
-    Returns the run as it ended: one that was already registering its version has succeeded.
+    Returns its final state. A run that was already registering its version still succeeds.
     """
     folder, cluster = platform.home.training / name, platform.cluster()
     by = settle(folder, whoami())
-    over = time.monotonic() + _PATIENCE_S
-    while is_at_work(folder) and time.monotonic() < over:
+    deadline = time.monotonic() + _PATIENCE_S
+    while is_at_work(folder) and time.monotonic() < deadline:
         time.sleep(_POLL_S)
     if by and cluster is not None:
         ray_jobs.stop(cluster, job_of(name))
@@ -167,12 +167,12 @@ def record_run(
     commands: Control, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
 ) -> None:
     """Writes a run with its status into the catalog."""
-    about = {"name": name, "spec": dict(spec), "status": status_data(status), "project": project}
-    commands.ask("record_run", about)
+    args = {"name": name, "spec": dict(spec), "status": status_data(status), "project": project}
+    commands.ask("record_run", args)
 
 
 def _version_of(gallery: Gallery, run: Stored) -> ModelVersion | None:
-    """The version that a run made, if it made one."""
+    """Returns the version that a run registered, if any."""
     number = run.status.detail.get("version")
     try:
         return None if number is None else gallery.get(run.resource.spec["model"], number)
@@ -182,7 +182,7 @@ def _version_of(gallery: Gallery, run: Stored) -> ModelVersion | None:
 
 def _row(run: Stored, version: ModelVersion | None = None) -> ListedRun:
     spec, detail = run.resource.spec, {**_from_version(version), **run.status.detail}
-    is_over, began = run.status.phase not in OPEN, detail.get("began", run.created_at)
+    is_finished, started_at = run.status.phase not in OPEN, detail.get("began", run.created_at)
     return {
         "run": run.resource.name,
         "model": spec["model"],
@@ -190,8 +190,8 @@ def _row(run: Stored, version: ModelVersion | None = None) -> ListedRun:
         "message": message_of(run),
         "by": detail.get("by", ""),
         "why": spec.get("why", ""),
-        "began": written(began),
-        "seconds": (detail["at"] - began) // SECOND if is_over else None,
+        "began": written(started_at),
+        "seconds": (detail["at"] - started_at) // SECOND if is_finished else None,
         "cpuSeconds": detail.get("cpuSeconds"),
         "gpuSeconds": detail.get("gpuSeconds"),
         "cost": detail.get("cost"),

@@ -1,4 +1,4 @@
-"""Who may send code to the platform, where it can do all that the platform can."""
+"""Authorizes code uploads. Uploaded code runs with the platform's full privileges."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tondo.serving.errors import Forbidden
 def project_in(
     settings: Settings, who: Identity, code: str, folder: Path, project: str, instead: str = ""
 ) -> Path:
-    """The project folder ``code``, or ``folder`` with the files of a packed one.
+    """Returns ``code`` if it is a directory; otherwise unpacks it and returns ``folder``.
 
     Raises Forbidden as ``refuse_code`` does, and BadInput for the code of another project.
     """
@@ -24,9 +24,9 @@ def project_in(
         return Path(code)
     refuse_code(settings, who, project, instead)
     unpack(Path(code), folder, project)
-    named = project_here(folder)
-    if project not in ("", EVERYWHERE) and named != project:  # its names would be meant there
-        what = f"the model belongs to project {project}, but the code to {named or 'no project'}"
+    actual = project_here(folder)
+    if project not in ("", EVERYWHERE) and actual != project:  # names would resolve wrongly
+        what = f"the model belongs to project {project}, but the code to {actual or 'no project'}"
         raise BadInput(what, f"Run the command in the folder of project {project}.")
     return folder
 
@@ -34,7 +34,7 @@ def project_in(
 def refuse_code(settings: Settings, who: Identity, project: str | None, instead: str = "") -> None:
     """Raises Forbidden unless the caller may send code for a project; with None, for any project.
 
-    ``instead`` is a sentence on how to go on without sending code.
+    ``instead`` is a hint that offers an alternative to uploading code.
     """
     setting = settings.training.sent_code
     if setting == "off":

@@ -49,7 +49,7 @@ def served_frame(
 ) -> TrainingFrame:
     """Joins labelled rows by request id with the features that ``versions`` were served.
 
-    Rows of other requests are left out. The result also has the keys and request fields that the
+    Rows of other requests are skipped. The result also has the keys and request fields that the
     ``needed`` plans read. ``sources`` are as in ``read_spine``. Raises BadInput if no row remains.
     """
     rows, plans = spine_table(model, lake), [plan, *needed]
@@ -60,7 +60,7 @@ def served_frame(
     if joined is None or not joined.num_rows:
         raise BadInput(
             f"no row of {model.spine.place} names a request in the log of service {plan.name!r}",
-            f"Put the request_id of the answers into {model.spine.served!r}.",
+            f"Store each prediction's request_id in {model.spine.served!r}.",
         )
     path = folder / "served.parquet"
     pq.write_table(joined, path)
@@ -72,7 +72,7 @@ def served_frame(
 def logged_features(
     lake: Lake, plan: ServicePlan, versions: Collection[Version]
 ) -> tuple[list[str], pa.Table | None]:
-    """The log tables of a service, and the features in them of each request to these versions."""
+    """Returns a service's log tables and the features logged for these versions."""
     logs = [name for name in lake.tables() if name.startswith(LOG_PREFIX)]
     outputs = {output.column for output in plan.outputs}
     tables = [name for name in logs if outputs <= set(lake.describe(name).schema.names)]
@@ -88,8 +88,8 @@ def versions_that_read(platform: Platform, gallery: Gallery, plan: ServicePlan) 
     for version in gallery.search(having("service", plan.name)):
         if version.service == plan.name:  # searches ignore case
             name = (version.family, version.version)
-            learned = plan_behind(platform.artifacts(), gallery, name)
-            if learned is not None and covers(learned, plan):
+            version_plan = plan_behind(platform.artifacts(), gallery, name)
+            if version_plan is not None and covers(version_plan, plan):
                 versions.add(name)
     return versions
 
@@ -97,22 +97,22 @@ def versions_that_read(platform: Platform, gallery: Gallery, plan: ServicePlan) 
 def _logged(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Version]) -> pa.Table:
     """The logged features of every request to these versions, by request id."""
     outputs = [output.column for output in plan.outputs]
-    about = ["request_id", "row", "family", "version", "at"]
+    metadata = ["request_id", "row", "family", "version", "at"]
     where = [ANSWERED, Condition("service", "==", plan.name)]
-    rows = answered_by(lake.scan(name, columns=[*about, *outputs], where=where), versions)
+    rows = answered_by(lake.scan(name, columns=[*metadata, *outputs], where=where), versions)
     served = {SERVED_AT: rows.column("at"), SERVED_BY: rows.column("version")}
     features = {column: rows.column(column) for column in outputs}
     return pa.table({"id": request_ids(rows), **served, **features})
 
 
-def _joined(spine: pa.Table, by: str, logged: pa.Table) -> pa.Table:
-    """The spine's rows that have an answer, in order; if an id was used twice, the first counts."""
+def _joined(spine: pa.Table, id_column: str, logged: pa.Table) -> pa.Table:
+    """Joins spine rows to their logged features, in order. A duplicate ID uses its first entry."""
     logged = logged.sort_by(SERVED_AT)
     ids, first = np.unique(logged.column("id").to_numpy(), return_index=True)
-    places = pc.index_in(spine.column(by), pa.array(ids, pa.string()))
-    answered = pc.is_valid(places)
-    rows = pa.array(first).take(places.filter(answered).combine_chunks())
-    joined, values = spine.filter(answered), logged.drop_columns(["id"]).take(rows)
+    indices = pc.index_in(spine.column(id_column), pa.array(ids, pa.string()))
+    is_logged = pc.is_valid(indices)
+    rows = pa.array(first).take(indices.filter(is_logged).combine_chunks())
+    joined, values = spine.filter(is_logged), logged.drop_columns(["id"]).take(rows)
     for name in values.column_names:
         joined = joined.append_column(values.schema.field(name), values.column(name))
     return joined

@@ -1,4 +1,4 @@
-"""Gives an imported model file the order of columns that MLflow's signature has for it.
+"""Orders an imported model's columns according to its MLflow signature.
 
 A model that was fitted on an array has no names of its own, and MLflow passes it the columns in the
 order of the signature.
@@ -21,7 +21,7 @@ from tondo.training.trainers.port import FittedModel
 
 
 def in_signed_order(model: CanvasModel, names: Sequence[str], plan: ServicePlan) -> CanvasModel:
-    """The model with the columns of a signature, if the family has them all."""
+    """Returns the model with the signature's columns, if the family has all of them."""
     if names:
         with suppress(BadInput):  # a pipeline may drop the others; see checking_signature
             columns = match_columns(names, (), matrix_columns(plan, model.columns))
@@ -30,11 +30,11 @@ def in_signed_order(model: CanvasModel, names: Sequence[str], plan: ServicePlan)
 
 
 def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
-    """The model with a ``train`` step that refuses a file which would read other columns."""
+    """Wraps the ``train`` step to reject a file whose columns conflict with its signature."""
     if not names or (train := model.train) is None:
         return model
 
-    def checked(context: RunContext, dataset: Dataset) -> FittedModel:
+    def train_and_check(context: RunContext, dataset: Dataset) -> FittedModel:
         fitted = train(context, dataset)
         read = [column.name for column in fitted.columns or dataset.columns]
         # The fitted columns may be converted or renamed, so names are matched with the family's.
@@ -49,7 +49,7 @@ def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
             raise BadInput(what, "Declare the signature's columns as columns= in model.py.")
         return replace(fitted, remark="; ".join(filter(None, (fitted.remark, what))))
 
-    return replace(model, train=checked)
+    return replace(model, train=train_and_check)
 
 
 def _noting_order(
@@ -63,7 +63,7 @@ def _noting_order(
     if fitted.framework != "lightgbm" or signed == used or sorted(signed) != sorted(used):
         return fitted
     remark = (
-        f"it gets {listed(read)} by name, as in training; MLflow answers differently, because it "
+        f"it gets {listed(read)} by name, as in training; MLflow predicts differently, because it "
         f"passes {listed(names)} by position"
     )
     return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))

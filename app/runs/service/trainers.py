@@ -1,4 +1,4 @@
-"""Chooses a model's trainer: this process, the cluster, or a model file from elsewhere."""
+"""Chooses a model's trainer: local, on the cluster, or a file import."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 def near_trainer(model: CanvasModel) -> Trainer:
-    """The trainer of the model's framework in this process."""
+    """Returns an in-process trainer for the model's framework."""
     device = "cpu"
     if model.resources.gpus and model.framework in ("torch", "text"):
         from tondo.training.trainers.networks import device_for
@@ -43,7 +43,7 @@ def near_trainer(model: CanvasModel) -> Trainer:
 
 
 def trainer_of(platform: Platform, model: CanvasModel, cluster: Cluster | None) -> Trainer:
-    """The trainer on the cluster, if one is up."""
+    """Returns a Ray trainer if a cluster is up, otherwise an in-process trainer."""
     if cluster is None:
         return near_trainer(model)
     from tondo.training.on_ray import RayTrainer
@@ -65,9 +65,9 @@ def trainer_of(platform: Platform, model: CanvasModel, cluster: Cluster | None) 
 def importing(
     model: CanvasModel, request: RunRequest, plan: ServicePlan, logged: Logged
 ) -> CanvasModel:
-    """The model with a ``train`` step that imports the file of a request.
+    """Returns the model with a ``train`` step that imports the request's file.
 
-    Raises BadInput or DamagedData for a file that is refused whatever the rows are.
+    Raises BadInput or DamagedData for a file that is invalid regardless of the data.
     """
     from tondo.training.package.class_matching import ClassOptions
     from tondo.training.package.intake import inputs_of
@@ -83,8 +83,8 @@ def importing(
         if logged.columns:  # MLflow fills the tensor with these, whatever its name is
             inputs = replace(inputs, tensor="")
         model = with_inputs_of(file, inputs, model, plan)
-    chosen = tuple(filter(None, map(str.strip, request.model_output.split(","))))
-    outputs = OutputOptions(model.spine.labels(), chosen)
+    output_names = tuple(filter(None, map(str.strip, request.model_output.split(","))))
+    outputs = OutputOptions(model.spine.labels(), output_names)
     options = ImportOptions(request.fill, classes, logged, outputs)
     return replace(model, train=partial(_import, file, options))
 
@@ -102,13 +102,13 @@ def _import(
 
 
 def noting_unused(model: CanvasModel, family: CanvasModel, plan: ServicePlan) -> CanvasModel:
-    """The model with a ``train`` step that says which of the family's columns it does not read."""
+    """Wraps the ``train`` step to report the family's columns that the model does not read."""
     from tondo.training.package.file_columns import listed, unused_columns
 
     train = model.train
     assert train is not None
 
-    def noted(context: RunContext, dataset: Dataset) -> FittedModel:
+    def train_and_report(context: RunContext, dataset: Dataset) -> FittedModel:
         fitted = train(context, dataset)
         names = [column.name for column in fitted.columns or dataset.columns]
         unused = unused_columns(names, _readable_columns(family, plan))
@@ -116,7 +116,7 @@ def noting_unused(model: CanvasModel, family: CanvasModel, plan: ServicePlan) ->
         remark = f"it does not read the family's {listed(unused)}" if unused else ""
         return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 
-    return replace(model, train=noted)
+    return replace(model, train=train_and_report)
 
 
 def _readable_columns(model: CanvasModel, plan: ServicePlan) -> tuple[MatrixColumn, ...]:
@@ -153,32 +153,32 @@ def with_inputs_of(
 def _with_numbers_only(
     file: Path, count: int, model: CanvasModel, plan: ServicePlan
 ) -> CanvasModel:
-    """Returns the model with the inputs of a file whose family declares no columns.
+    """Infers a file's input columns when its family declares none.
 
-    These are all numbers, because only this platform knows its codes of texts, and the lists of
-    numbers unless the file was trained without them. ``count`` is its number of inputs, or 0.
+    Uses all numeric columns, plus numeric lists unless the file was trained without them. Strings
+    are excluded because their encoding is internal. ``count`` is the file's input count, or 0.
     """
     from tondo.training.package.intake import Expected, take_in
 
     if model.columns is not None:
         return model
     columns = matrix_columns(plan)
-    every = {column.name: column.expr for column in columns}
-    single = {column.name: column.expr for column in columns if column.length is None}
+    all_columns = {column.name: column.expr for column in columns}
+    scalars = {column.name: column.expr for column in columns if column.length is None}
     if count:
-        return replace(model, columns=single if count == len(single) else every)
-    if len(single) in (0, len(columns)) or model.answer_kind not in SINGLE:
-        return replace(model, columns=every)
+        return replace(model, columns=scalars if count == len(scalars) else all_columns)
+    if len(scalars) in (0, len(columns)) or model.answer_kind not in SINGLE:
+        return replace(model, columns=all_columns)
     try:
-        take_in(file, Expected(len(single), Answer(model.answer_kind)))
+        take_in(file, Expected(len(scalars), Answer(model.answer_kind)))
     except DamagedData:
-        return replace(model, columns=every)
-    return replace(model, columns=single)
+        return replace(model, columns=all_columns)
+    return replace(model, columns=scalars)
 
 
 def as_given(model: CanvasModel, file: Path, learned_until: int | None) -> CanvasModel:
-    """The model with a file instead of its parameters, and without baselines."""
-    about = {"objective": model.objective, IMPORTED: file.name}
+    """Returns the model with import metadata as its parameters, and no baselines."""
+    parameters = {"objective": model.objective, IMPORTED: file.name}
     if learned_until is not None:
-        about[UNTIL] = written(learned_until)
-    return replace(model, parameters=about, baselines=())
+        parameters[UNTIL] = written(learned_until)
+    return replace(model, parameters=parameters, baselines=())

@@ -55,7 +55,7 @@ from tondo.training.provenance import code_state
 _MOST_ROWS_HERE = 1_000_000
 _TRIALS, _RESULT = "search/trials.jsonl", "result.json"
 _JOB = "tondo.app.runs.commands.training_job"
-"""What a Ray job runs, so that its log looks like the output of ``tondo train``."""
+"""The entry point of training jobs, whose logs match the output of ``tondo train``."""
 
 
 def submit(platform: Platform, request: RunRequest, advance: Advance) -> TrainingResult:
@@ -73,7 +73,7 @@ def submit(platform: Platform, request: RunRequest, advance: Advance) -> Trainin
 
 
 def located(platform: Platform, request: RunRequest) -> RunRequest:
-    """The request with the project that has the model. Raises NotFound if none has."""
+    """Returns the request with the model's project filled in. Raises NotFound."""
     if (sent := _sent_project(platform, request)) is not None:
         return replace(request, project=sent)  # without running its code in this process
     file = model_file(platform, request.family, request.project)
@@ -81,13 +81,13 @@ def located(platform: Platform, request: RunRequest) -> RunRequest:
 
 
 def _sent_project(platform: Platform, request: RunRequest) -> Path | None:
-    """The code that somebody has sent, unless there is some here. It runs in jobs only."""
+    """Returns the uploaded project, unless local code exists. Uploads run only in jobs."""
     is_here = request.project is not None or model_files(Path.cwd())
     return None if is_here else latest_sent(platform, request.family)
 
 
 def start(platform: Platform, request: RunRequest) -> None:
-    """Starts the training of a ``located`` model as a Ray job, under the run's id."""
+    """Submits a run as a Ray job. The request's project and run ID must be set."""
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable(
@@ -95,13 +95,13 @@ def start(platform: Platform, request: RunRequest) -> None:
             "Start it with tondo up, or train in this process with --local.",
         )
     folder, job = platform.home.training / request.run_id, job_of(request.run_id)
-    about = {"model": request.family, "run": request.run_id}
-    about |= {ray_jobs.PARENT: parent} if (parent := current_job()) else {}
+    metadata = {"model": request.family, "run": request.run_id}
+    metadata |= {ray_jobs.PARENT: parent} if (parent := current_job()) else {}
     variables = _identity_variables(platform, request)
     with admission_lock(platform.home):
         refuse_over_quota(platform, request.family, request.run_id)
         keep_request(folder, replace(request, by=request.by or whoami()))
-        ray_jobs.submit(cluster, job, [str(folder)], about, module=_JOB, variables=variables)
+        ray_jobs.submit(cluster, job, [str(folder)], metadata, module=_JOB, variables=variables)
     _record_pending(platform, request)
 
 
@@ -119,7 +119,7 @@ def _record_pending(platform: Platform, request: RunRequest) -> None:
 
 
 def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, str]:
-    """The variables with which the model's code acts as whoever started the training."""
+    """Returns environment variables that give the model's code the requester's identity."""
     if platform.settings.http.api == "off":  # then there are no teams, and no API to call
         return {}
     with platform.catalog() as catalog:
@@ -130,9 +130,9 @@ def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, st
 
 
 def why_here(platform: Platform, request: RunRequest) -> str:
-    """Why to train in this process rather than in a Ray job, which takes a while to start.
+    """Returns the reason to train in this process, which avoids a Ray job's startup time.
 
-    Empty for a job: if there is much data, or the model asks for workers or other resources.
+    Returns "" to use a job: for large data, or if the model requests workers or other resources.
     """
     if _sent_project(platform, request) is not None:
         return ""
@@ -146,7 +146,7 @@ def why_here(platform: Platform, request: RunRequest) -> str:
 
 
 def begin(platform: Platform, request: RunRequest) -> None:
-    """Starts a training without waiting for its end; while the platform is down, trains here."""
+    """Starts a run in the background, or trains in this process if the platform is down."""
     if platform.cluster() is None:
         run_here(platform, request, lambda step, done, total: None)
     else:
@@ -154,12 +154,12 @@ def begin(platform: Platform, request: RunRequest) -> None:
 
 
 def begin_once(platform: Platform, request: RunRequest) -> None:
-    """Starts the training of a run as a Ray job, unless that has begun and not ended."""
+    """Submits a run as a Ray job, unless that job is already active."""
     cluster, job = platform.cluster(), job_of(request.run_id)
     if cluster is not None:
         if job in ray_jobs.open_jobs(cluster):
             return
-        ray_jobs.forget(cluster, job)  # Ray refuses a name that an ended job has
+        ray_jobs.forget(cluster, job)  # Ray rejects the name of a finished job
     start(platform, located(platform, request))
 
 
@@ -190,7 +190,7 @@ def run_here(platform: Platform, request: RunRequest, advance: Advance) -> Train
         code = code_state(file.parent)
         model = own_model(platform, file).with_settings(read_settings(request.settings))
     except TondoError as error:
-        if in_ray_job() and request.run_id:  # its log alone would say why it did not start
+        if in_ray_job() and request.run_id:  # otherwise only the job log has the error
             write_error(platform.home.training / request.run_id, error)
             detail = {"by": request.by, **failure_detail(error)}
             status = run_status(FAILED, error.what, platform.clock.now(), detail)
@@ -217,24 +217,27 @@ def run_here(platform: Platform, request: RunRequest, advance: Advance) -> Train
 
 
 def resumed_search(platform: Platform, request: RunRequest) -> RunRequest:
-    """What the last search for the family was asked for, so that it goes on.
+    """Reopens the family's last interrupted search and returns its original request.
 
-    Raises NotFound if none was interrupted, Conflict if it is still going on, and BadInput if it is
-    asked for something else now.
+    Raises NotFound if no search was interrupted, Conflict if it is still running, and BadInput if
+    the request sets other options.
     """
     if request != RunRequest(request.family, {}, search=Search()):
         raise BadInput(
-            "an interrupted search keeps the options that it began with",
-            "Leave out all options but --resume.",
+            "an interrupted search must be resumed with its original options",
+            "Remove all options except --resume.",
         )
-    begun = platform.home.training.glob(f"{request.family}-*/{_TRIALS}")
-    folder = max((path.parents[1] for path in begun), default=None)  # names contain the time
+    trial_logs = platform.home.training.glob(f"{request.family}-*/{_TRIALS}")
+    folder = max((path.parents[1] for path in trial_logs), default=None)  # names contain the time
     if folder is None or (folder / _RESULT).exists():
         raise NotFound(
-            f"no search for {request.family} was interrupted", "Start one: leave out --resume."
+            f"no search for {request.family} was interrupted",
+            "Remove --resume to start a new search.",
         )
     if run_folder.is_at_work(folder):
-        raise Conflict(f"{folder.name} is going on", f"Follow it: tondo runs follow {folder.name}")
+        raise Conflict(
+            f"{folder.name} is still running", f"Follow it: tondo runs follow {folder.name}"
+        )
     cluster = platform.cluster()
     if cluster is not None:
         ray_jobs.forget(cluster, job_of(folder.name))

@@ -1,4 +1,4 @@
-"""Finds out what the trainings of a project use, and whether it may begin another."""
+"""Measures each project's training usage and enforces its quotas."""
 
 from __future__ import annotations
 
@@ -28,16 +28,15 @@ from tondo.app.runs.service.training_slots import Slot, admission_lock, held_slo
 from tondo.features.durations import HOUR, SECOND
 
 _Known = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, Used]]
-"""The quotas for trainings, the project of each model family, and what each project uses."""
+"""The training quotas, each model family's project, and each project's usage."""
 
 
 @dataclass(slots=True)
 class TrainingQuotas:
-    """Says which trainings have to wait.
+    """Checks whether a new training run would exceed a quota.
 
-    What the projects use is looked up once, until ``renew``, since there may be very many runs.
-    ``run`` does not count: it is on record because it is about to start. Nor does ``job``, which
-    starts it.
+    Usage is cached until ``renew``, since there may be many runs. It excludes ``run``, which is
+    about to start, and ``job``, which starts it.
     """
 
     platform: Platform
@@ -46,15 +45,15 @@ class TrainingQuotas:
     _known: _Known | None = None
 
     def renew(self) -> None:
-        """Looks again before the next answer, because a training has begun."""
+        """Clears the cached usage. Call this after starting a run."""
         self._known = None
 
     def over(self, family: str) -> str:
-        """Why a training of a model has to wait; empty if it does not."""
+        """Returns the reason a family's next run must wait, or "" if it can start."""
         return self.over_in(self._now()[1].get(family, ""))
 
     def over_in(self, project: str) -> str:
-        """Why a project has to wait with another training; empty if it does not."""
+        """Returns the reason a project's next run must wait, or "" if it can start."""
         quotas, _, usage = self._now()
         return spent(quotas_of(quotas, project), project, usage[project])
 
@@ -75,15 +74,15 @@ class TrainingQuotas:
 
 
 def refuse_over_quota(platform: Platform, family: str, run: str) -> None:
-    """Raises Conflict if a model's project may not begin another training, this run, now."""
+    """Raises Conflict if starting this run would exceed its project's quota."""
     _refuse(TrainingQuotas(platform, run, current_job()).over(family))
 
 
 @contextmanager
 def admitting_job(platform: Platform, project: str, parent: str = "") -> Iterator[None]:
-    """Wraps the submission of a user's job, which counts like a training. Raises Conflict.
+    """Guards the submission of a user job, which counts as a run. Raises Conflict.
 
-    ``parent`` is the job that submits it, and lends it its place.
+    ``parent`` is the submitting job, whose quota slot the new job shares.
     """
     with admission_lock(platform.home):
         _refuse(TrainingQuotas(platform, job=parent).over_in(project))
@@ -92,22 +91,24 @@ def admitting_job(platform: Platform, project: str, parent: str = "") -> Iterato
 
 @contextmanager
 def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
-    """Counts the block as a training in this process. Raises Conflict if it exceeds a quota."""
-    with ExitStack() as held:
+    """Counts the block as an in-process run. Raises Conflict if it exceeds a quota."""
+    with ExitStack() as stack:
         if current_job() != job_of(run):  # else it was admitted with its job
             with admission_lock(platform.home):
                 refuse_over_quota(platform, family, run)
-                held.enter_context(holding(platform.home, Slot(run, family, current_job())))
+                stack.enter_context(holding(platform.home, Slot(run, family, current_job())))
         yield
 
 
 def _refuse(why: str) -> None:
     if why:
-        raise QuotaUsedUp(why, "Wait for the others, or ask an operator to raise the quota.")
+        raise QuotaUsedUp(
+            why, "Wait for other runs to finish, or ask an operator to raise the quota."
+        )
 
 
 def with_usage(platform: Platform, quota: Stored) -> Stored:
-    """The quota with a status that says what each of its projects uses."""
+    """Returns the quota with each project's usage in its status."""
     with platform.catalog() as catalog:
         usage = _used(platform, catalog, _homes(catalog))
         deployments = deployments_of(stored.resource for stored in catalog.list("Deployment"))
@@ -127,11 +128,11 @@ def _homes(catalog: Catalog) -> Mapping[str, str]:
 
 
 def _used(
-    platform: Platform, catalog: Catalog, homes: Mapping[str, str], besides: str = "", job: str = ""
+    platform: Platform, catalog: Catalog, homes: Mapping[str, str], exclude: str = "", job: str = ""
 ) -> Mapping[str, Used]:
-    """What the trainings of each project use, except a run that ``job`` is about to start.
+    """Returns each project's training usage, excluding a run that ``job`` is about to start.
 
-    A user's job counts as one training, except while trainings or jobs that it started count.
+    A user job counts as one run, unless runs or jobs that it started are counted instead.
     """
     now, cluster = platform.clock.now(), platform.cluster()
     runs, open_runs = defaultdict[str, list[Stored]](list), defaultdict[str, set[str]](set)
@@ -141,18 +142,18 @@ def _used(
         )
     open_jobs = {} if cluster is None else ray_jobs.open_metadata(cluster)
     busy = {
-        (each.get(ray_jobs.PROJECT, ""), each.get(ray_jobs.PARENT, ""))
-        for each in open_jobs.values()
+        (info.get(ray_jobs.PROJECT, ""), info.get(ray_jobs.PARENT, ""))
+        for info in open_jobs.values()
     }
     for name, family, parent in _open_trainings(platform, catalog, open_jobs):
         open_runs[homes.get(family, "")].add(name)
         busy.add((homes.get(family, ""), parent))
-    for id, about in open_jobs.items():
-        project = about.get(ray_jobs.PROJECT, "")
+    for id, metadata in open_jobs.items():
+        project = metadata.get(ray_jobs.PROJECT, "")
         if project and id != job and (project, id) not in busy:
             open_runs[project].add(f"Job/{id}")
     usage = defaultdict[str, Used](Used)
-    usage |= {p: used(runs[p], open_runs[p] - {besides}, now) for p in {*runs, *open_runs}}
+    usage |= {p: used(runs[p], open_runs[p] - {exclude}, now) for p in {*runs, *open_runs}}
     for family, time in unrecorded_usage(platform.home, now - WINDOW):
         before = usage[homes.get(family, "")]
         usage[homes.get(family, "")] = replace(
@@ -166,9 +167,9 @@ def _used(
 def _open_trainings(
     platform: Platform, catalog: Catalog, open_jobs: Mapping[str, Mapping[str, str]]
 ) -> Iterator[Slot]:
-    """The trainings that have not ended; one may come several times.
+    """Yields the active training runs, possibly with duplicates.
 
-    Slots and jobs count from their start, which is seconds before their runs are on record.
+    Slots and jobs count from their start, which is seconds before their runs are recorded.
     """
     yield from held_slots(platform.home)
     is_down = platform.cluster() is None
@@ -178,15 +179,17 @@ def _open_trainings(
         has_lost_job = is_down and run.status.phase == PENDING and folder.exists()
         if not (has_lost_job or has_exited(folder)):
             yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
-    for id, about in open_jobs.items():
+    for id, metadata in open_jobs.items():
         if (name := id.removeprefix(job_of(""))) != id and not _has_ended(
             platform.home, catalog, name
         ):
-            yield Slot(name, about.get("model") or family_of(name), about.get(ray_jobs.PARENT, ""))
+            yield Slot(
+                name, metadata.get("model") or family_of(name), metadata.get(ray_jobs.PARENT, "")
+            )
 
 
 def _has_ended(home: Home, catalog: Catalog, name: str) -> bool:
-    """Whether a run is over although its job, which takes a few more seconds to exit, is not."""
+    """Returns whether a run has finished, even if its job is still exiting."""
     run = catalog.find("Run", name)
     if run is None or run.status.phase in OPEN:
         return False

@@ -1,6 +1,6 @@
-"""Marks the trainings that run in a process, so that quotas see them from their first moment.
+"""Tracks in-process training runs, so that quotas count them from the start.
 
-A slot is a file that its process keeps locked, so it is free again however the process ends.
+A slot is a locked file, so it is released no matter how the process exits.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _FOLDER = "training-slots"
 
 
 class Slot(NamedTuple):
-    """A training that has not ended, and the Ray job that started it, if one did."""
+    """An active training run and the Ray job that started it, if any."""
 
     run: str
     family: str
@@ -28,7 +28,7 @@ class Slot(NamedTuple):
 
 
 def admission_lock(home: Home) -> AbstractContextManager[None]:
-    """Held from a check of the quota until the new training counts, so that two cannot race."""
+    """Returns the lock that makes checking a quota and claiming a slot atomic."""
     return locked(home.run / "training-slots.lock")
 
 
@@ -37,10 +37,10 @@ def holding(home: Home, slot: Slot) -> Iterator[None]:
     """Holds a slot until the block ends. It must be entered under the ``admission_lock``."""
     folder = home.run / _FOLDER
     folder.mkdir(parents=True, exist_ok=True)
-    for left in folder.glob("*.json"):
-        with suppress(FileNotFoundError, BlockingIOError), left.open("rb") as abandoned:
+    for existing in folder.glob("*.json"):
+        with suppress(FileNotFoundError, BlockingIOError), existing.open("rb") as abandoned:
             fcntl.flock(abandoned, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            left.unlink()
+            existing.unlink()
     path = folder / f"{uuid4().hex}.json"
     with path.open("wb", buffering=0) as file:
         file.write(orjson.dumps(tuple(slot)))

@@ -1,4 +1,4 @@
-"""Finds the best settings of a model within a training run: ranges, budget, and who trains."""
+"""Runs a hyperparameter search within a training run."""
 
 from __future__ import annotations
 
@@ -28,22 +28,22 @@ if TYPE_CHECKING:
 
 _HOUR_S = 3600
 _WORTH_SPREADING_S = 60.0
-"""Workers take seconds to start; a search that is shorter stays in one process."""
+"""Shorter searches run in one process, because workers take seconds to start."""
 _SAME = (
     ("eta", "learning_rate"),
     ("gamma", "min_split_loss"),
     ("lambda", "reg_lambda"),
     ("alpha", "reg_alpha"),
 )
-"""Names of the same parameter. If it gets both, XGBoost silently ignores the first."""
+"""Parameter aliases. If both names are set, XGBoost silently ignores the first."""
 
 
 def check_search(search: Search, model: CanvasModel, settings: Settings) -> None:
-    """Raises BadInput if nothing is to be searched, or a trial could not have an extreme value."""
+    """Raises BadInput if the search space is empty or a range has an invalid bound."""
     plan = _plan(search, model, settings)
     if search.method == "pbt" and model.framework != "xgboost":
         raise BadInput(
-            f"population based training cannot continue models of {model.framework}",
+            f"population based training does not support {model.framework} models",
             "Choose --search tpe or random.",
         )
     check_plan(plan, model)
@@ -52,8 +52,8 @@ def check_search(search: Search, model: CanvasModel, settings: Settings) -> None
             if name in plan.space and other in model.parameters:
                 what = f"{name} is the parameter that {model.family} calls {other}"
                 raise BadInput(what, f"Search it by that name: --set {other}=...")
-    for ends in ends_of(plan.space):
-        check_parameters(model.with_settings(ends))
+    for bounds in ends_of(plan.space):
+        check_parameters(model.with_settings(bounds))
 
 
 def searched(
@@ -65,17 +65,17 @@ def searched(
     ports: RunPorts,
     cluster: Cluster | None,
 ) -> CanvasModel:
-    """The model with the best settings that were found on the inputs of its run."""
-    needed = task_options(_needed(model))
+    """Runs the search and returns the model with the best hyperparameters."""
+    options = task_options(_needed(model))
 
     def workers(seconds: float) -> Workers | None:
-        """Those of the cluster, if the search is long or needs a GPU."""
-        if cluster is None or (seconds < _WORTH_SPREADING_S and not needed["num_gpus"]):
+        """Returns cluster workers if the search is long or needs a GPU."""
+        if cluster is None or (seconds < _WORTH_SPREADING_S and not options["num_gpus"]):
             return None
         connect(cluster)
         if search.method == "pbt":  # its trials continue each other's files
-            return Workers(_bundle(kept_near(home, needed)))
-        return Workers(_bundle(needed), own_disks=bool(without_home(home)))
+            return Workers(_bundle(kept_near(home, options)))
+        return Workers(_bundle(options), own_disks=bool(without_home(home)))
 
     with _own_ray() if search.method == "pbt" and cluster is None else nullcontext():
         from tondo.training.tuning.choosing import choose
@@ -87,7 +87,7 @@ def searched(
 
 @contextmanager
 def _own_ray() -> Iterator[None]:
-    """Ray on this machine alone, for population based training while no platform is up."""
+    """Starts a local Ray instance for population-based training without a cluster."""
     settings = {"RAY_AUTH_MODE": "token", "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0"}
     os.environ.update({**LOOPBACK_ONLY, **settings, "RAY_USAGE_STATS_ENABLED": "0"})
     quiet_ray()
@@ -101,15 +101,15 @@ def _own_ray() -> Iterator[None]:
 
 
 def _bundle(options: Mapping[str, Any]) -> PlacementGroupFactory:
-    """The options of a Ray task as Ray Tune wants them."""
+    """Converts Ray task options to a Ray Tune placement group."""
     from ray.tune import PlacementGroupFactory
 
-    needed = {"CPU": options["num_cpus"], "GPU": options["num_gpus"]}
-    needed |= {"memory": options.get("memory", 0), **options.get("resources", {})}
+    resources = {"CPU": options["num_cpus"], "GPU": options["num_gpus"]}
+    resources |= {"memory": options.get("memory", 0), **options.get("resources", {})}
     if kind := options.get("accelerator_type"):
-        needed[f"accelerator_type:{kind}"] = 0.001  # as Ray itself asks for it
+        resources[f"accelerator_type:{kind}"] = 0.001  # the amount that Ray itself requests
     labels = [options["label_selector"]] if "label_selector" in options else None
-    return PlacementGroupFactory([needed], bundle_label_selector=labels)
+    return PlacementGroupFactory([resources], bundle_label_selector=labels)
 
 
 def _plan(search: Search, model: CanvasModel, settings: Settings) -> Plan:
@@ -117,7 +117,7 @@ def _plan(search: Search, model: CanvasModel, settings: Settings) -> Plan:
     if not space:
         raise BadInput(
             f"there are no parameters to search for {model.family}",
-            "Give a range, such as --set max_depth=2..8 --set eta=0.01..0.3:log, or search={...} "
+            "Pass a range, such as --set max_depth=2..8 --set eta=0.01..0.3:log, or search={...} "
             "in the model.",
         )
     return Plan(
@@ -132,12 +132,12 @@ def _plan(search: Search, model: CanvasModel, settings: Settings) -> Plan:
 
 
 def _needed(model: CanvasModel) -> Resources:
-    """What a trial needs: the same as the train step."""
+    """Returns a trial's resources, which match the train step's."""
     return model.step_resources.get("train", model.resources)
 
 
 def _seconds_for(cost: float | None, resources: Resources, settings: Settings) -> float:
-    """How many seconds of training an amount pays for."""
+    """Converts a cost limit to seconds of training."""
     if cost is None:
         return math.inf
     prices = settings.training

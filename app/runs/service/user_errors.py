@@ -1,4 +1,4 @@
-"""Points the errors of a training at the file and line in the user's project."""
+"""Adds the file and line in the user's project to training errors."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ _HINT = "Fix the error in the project's code, and train again."
 
 @contextmanager
 def user_errors(*projects: Path) -> Iterator[None]:
-    """Raises errors of the block as ``models/x/model.py:12: ValueError: …``.
+    """Re-raises errors from the block as ``models/x/model.py:12: ValueError: …``.
 
-    Paths are relative to the project's folder, which may be a copy that the user has never seen.
-    Errors that did not pass through the code of one of the ``projects`` are left as they are,
-    except for those of a model's process, and ``sys.exit``, which must not end the caller's.
+    Paths are relative to the project folder, which may be a temporary copy. Errors from outside the
+    ``projects`` propagate unchanged, except for model process failures and ``sys.exit``, which must
+    not terminate the caller.
     """
     try:
         yield
