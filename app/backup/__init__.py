@@ -1,1 +1,1 @@
-"""Copies of a home, made while the platform runs, and how to return to one."""
+"""Online backup and restore of a home."""

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Where(StrEnum):
-    """Where to transfer to."""
+    """The destination of a transfer."""
 
     servers = "servers"
     home = "home"
@@ -34,35 +34,35 @@ class Where(StrEnum):
 
 def backup(
     folder: Annotated[
-        str, typer.Argument(help="The folder of the backups, also on a storage: s3://…")
+        str, typer.Argument(help="The backup folder: a local path or a URL such as s3://…")
     ],
     keep: Annotated[
         int | None, typer.Option("--keep", min=1, help="Remove all but this many backups.")
     ] = None,
 ) -> None:
-    """Copy everything that the platform stores, while it runs.
+    """Back up all platform data. The platform can keep running.
 
-    Files that have not changed since the last backup in the folder take no space again.
+    Files that are unchanged since the folder's last backup take no extra space.
     """
     from tondo.app.backup.service.making import back_up, existing_home
     from tondo.app.backup.service.stored import back_up_to, is_stored, on_disk
     from tondo.app.installation.audit_log.record import PLATFORM, on_record
 
     existing_home(platform())
-    place = _recorded_place(folder)
-    attempt = on_record(platform(), PLATFORM, "backup", "back up", place, required=False)
+    location = _recorded_place(folder)
+    attempt = on_record(platform(), PLATFORM, "backup", "back up", location, required=False)
     with attempt, progress("backup", in_logs=True) as advance:
         if is_stored(folder):
-            made = back_up_to(platform(), folder, keep, advance)
+            result = back_up_to(platform(), folder, keep, advance)
         else:
-            made = back_up(platform(), on_disk(folder), keep, advance)
-    size = f"{made.bytes / 1e6:,.1f} MB, {made.new_bytes / 1e6:,.1f} MB of them new"
-    say(f"{made.place}: {counted(made.files, 'file')}, {size}")
-    for place in made.elsewhere:
-        note(f"not in the backup: {place}")
-    for problem in made.damaged:
+            result = back_up(platform(), on_disk(folder), keep, advance)
+    size = f"{result.bytes / 1e6:,.1f} MB, {result.new_bytes / 1e6:,.1f} MB of them new"
+    say(f"{result.place}: {counted(result.files, 'file')}, {size}")
+    for location in result.elsewhere:
+        note(f"not in the backup: {location}")
+    for problem in result.damaged:
         note(f"damaged before the backup: {problem}")
-    if made.damaged:
+    if result.damaged:
         raise typer.Exit(1)
 
 
@@ -74,7 +74,7 @@ def restore(
 ) -> None:
     """Replace the home with a backup, and list the changes that are lost.
 
-    The present home is renamed, not deleted.
+    The current home is renamed, not deleted.
     """
     from tondo.app.backup.service.restored_audit import carry_over
     from tondo.app.backup.service.restoring import backup_places, failed_restore_on_record
@@ -82,43 +82,43 @@ def restore(
     from tondo.app.backup.service.stored import fetched, is_stored, on_disk
     from tondo.app.installation.audit_log.record import PLATFORM, put_on_record
 
-    with progress("restore", in_logs=True) as advance, ExitStack() as held:
-        held.enter_context(failed_restore_on_record(platform(), place))
+    with progress("restore", in_logs=True) as advance, ExitStack() as stack:
+        stack.enter_context(failed_restore_on_record(platform(), place))
         folder = on_disk(place)
         if is_stored(place):
-            folder = held.enter_context(fetched(platform(), place, advance))
-        known: list[str] = []
+            folder = stack.enter_context(fetched(platform(), place, advance))
+        locations: list[str] = []
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
-            known = backup_places(platform())
-        done = bring_back(platform(), folder, advance, carry_over)
+            locations = backup_places(platform())
+        result = bring_back(platform(), folder, advance, carry_over)
     put_on_record(platform(), PLATFORM, "backup", "restore", _recorded_place(place))
-    # The restored audit log does not know later backups, which erasures must still find.
-    for later in sorted({*known} - {*backup_places(platform())}):
-        put_on_record(platform(), PLATFORM, "backup", "remember", later)
+    # The restored audit log does not list later backups, which erasures must still find.
+    for location in sorted({*locations} - {*backup_places(platform())}):
+        put_on_record(platform(), PLATFORM, "backup", "remember", location)
     columns: Columns[LostChange] = {
         "NOT IN THE BACKUP": lambda row: row["what"],
         "NAME": lambda row: row["name"],
         "CHANGE": lambda row: row["change"],
         "AT": lambda row: brief(row["at"]),
     }
-    show_list(done.lost, columns, output, none="No changes after the backup are known.")
-    note(f"the home is as it was at {done.record.at}; next: tondo up")
-    if done.former is not None:
-        note(f"the former home is in {done.former}; remove it when you no longer need it")
-    for elsewhere in done.record.elsewhere:
-        note(f"not in the backup: {elsewhere}")
+    show_list(result.lost, columns, output, none="No changes after the backup are known.")
+    note(f"the home is as it was at {result.record.at}; next: tondo up")
+    if result.former is not None:
+        note(f"the former home is in {result.former}; remove it when you no longer need it")
+    for external in result.record.elsewhere:
+        note(f"not in the backup: {external}")
 
 
-def _recorded_place(place: str) -> str:
-    """A place for the audit log, by which erasures find backups from any working directory."""
+def _recorded_place(location: str) -> str:
+    """Makes a backup location absolute, so that erasures can find it from any directory."""
     from tondo.app.backup.service.stored import is_stored, on_disk
 
-    is_relative = not is_stored(place) and not on_disk(place).is_absolute()
-    return str(on_disk(place).absolute()) if is_relative else place
+    is_relative = not is_stored(location) and not on_disk(location).is_absolute()
+    return str(on_disk(location).absolute()) if is_relative else location
 
 
 def transfer(
-    where: Annotated[Where, typer.Argument(help="Where they should be.")],
+    where: Annotated[Where, typer.Argument(help="Where to move the data.")],
 ) -> None:
     """Move tables, models and resources to the servers in the settings, or back to the home."""
     from tondo.app.backup.service.transfer import transfer as move
@@ -126,8 +126,8 @@ def transfer(
 
     attempt = failure_on_record(platform(), PLATFORM, "state", "transfer", f"to {where}")
     with attempt, progress("transfer", in_logs=True) as advance:
-        aside = move(platform(), advance, back=where is Where.home)
-    if aside is None:
+        archive = move(platform(), advance, back=where is Where.home)
+    if archive is None:
         note("next: remove state.url and storage.url from the settings")
     else:
-        note(f"the former files are in {aside}; remove them when you no longer need them")
+        note(f"the old files are in {archive}; remove them when you no longer need them")

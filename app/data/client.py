@@ -67,7 +67,15 @@ class DataMethods(Calls):
         project: str | Path | None = None,
         **written: Unpack[Written],
     ) -> FilePreview:
-        """Shows how rows or a file would be read, for a source or with a suggested schema."""
+        """Shows how a file or table would be parsed, without loading it.
+
+        Args:
+            rows: A file, a folder or an in-memory table.
+            source: The source whose schema to use. By default, a schema is suggested.
+            limit: The number of rows to show.
+            project: A project to read the definitions from.
+            **written: Parsing options, such as ``times="Europe/Berlin"``.
+        """
         request: dict[str, Any] = {"source": source, "limit": limit, "written": written}
         request["definitions"] = self._definitions(project)
         return as_result(
@@ -86,13 +94,19 @@ class DataMethods(Calls):
         project: str | Path | None = None,
         **written: Unpack[Written],
     ) -> IngestResult:
-        """Puts rows into a source's lake table, or through its event log with ``stream``.
+        """Loads rows into a source's lake table.
 
-        Rows that were ingested before are skipped, unless ``again`` is set. ``replace`` is a range
-        of event time (a UTC day, FROM/UNTIL as text or a pair, or ``all``) whose rows the new ones
-        replace. With ``sync``, the rows are all files of the source, as in ``tondo deploy``: edited
-        ones add only their new rows, and raise Conflict if they have corrections. The other options
-        say how the rows are written, such as ``times="Europe/Berlin"``.
+        Args:
+            source: The source's name.
+            rows: Files, folders or an in-memory table.
+            stream: Send the rows through the source's event log.
+            again: Load data that was already ingested, instead of skipping it.
+            replace: The event time range to overwrite: a UTC day, ``FROM/UNTIL``, a pair,
+                or ``all``.
+            sync: Treat ``rows`` as all of the source's files, like ``tondo deploy``. Edited
+                files add only their new rows; corrected rows raise Conflict.
+            project: A project to read the definitions from.
+            **written: Parsing options, such as ``times="Europe/Berlin"``.
         """
         from tondo.app.client.arrow_tables import load_readable
 
@@ -102,10 +116,10 @@ class DataMethods(Calls):
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
         work = partial(self._work, loading_operations.ingest, f"ingest {source}", source=source)
-        done = load_readable(rows, lambda some: work(files={"rows": some}, request=request))
+        result = load_readable(rows, lambda table: work(files={"rows": table}, request=request))
         if not has_notes.get():  # a command prints these counts in its summary
-            done["remarks"] = [*done.get("remarks", ()), *rejection_remarks(done)]
-        return as_result(done)
+            result["remarks"] = [*result.get("remarks", ()), *rejection_remarks(result)]
+        return as_result(result)
 
     def join(
         self,
@@ -120,16 +134,22 @@ class DataMethods(Calls):
         as_of: Moment | None = None,
         **more: Unpack[Rows],
     ) -> pa.Table:
-        """Joins each row with the features as of its ``time``; rows keep their order.
-
-        ``features`` is a service, or ``view:feature`` and ``view:*`` references; each gives a
-        column ``view__feature``. ``label`` (``source:column``) adds the first later value that
-        became known ``within`` that time (default: a week), matched on the columns ``label_on``
-        (default: the entity keys); with ``label_id``, it adds the newest value of that id.
-        ``as_of`` reads the lake as it was at that time. The other options say how the
-        rows are written, such as ``times="Europe/Berlin"``.
+        """Adds point-in-time correct feature values to each row.
 
         Rows keep their order and their other columns. An unnamed pandas index is dropped.
+
+        Args:
+            rows: A file or table with entity keys and a time column.
+            features: A service, or ``view:feature`` and ``view:*`` references. Each feature
+                becomes a ``view__feature`` column.
+            time: The name of the time column.
+            inclusive: Also use events at exactly the row's time.
+            label: A ``source:column`` reference. Adds the first value after the row's time,
+                or with ``label_id`` the newest value for that id.
+            within: How long after the row's time a label may arrive (default: a week).
+            label_on: The columns to match labels on (default: the entity keys).
+            as_of: Read the lake as it was at this time.
+            **more: Other join and parsing options, such as ``times="Europe/Berlin"``.
         """
         from tondo.app.client.arrow_tables import with_added_columns
 
@@ -144,17 +164,17 @@ class DataMethods(Calls):
             return with_added_columns(
                 rows,
                 folder / "joined.arrow",
-                lambda some, out: self.write_join(some, features, out, **options),
+                lambda table, out: self.write_join(table, features, out, **options),
                 may_drop_rows=more.get("unlabelled") == "drop",
             )
 
     def write_join(
         self, rows: Any, features: str | Iterable[str], out: str | Path, **options: Any
     ) -> JoinSummary:
-        """Joins rows as ``join`` does, and writes them to a file.
+        """Joins rows like ``join``, and writes the result to the file ``out``.
 
-        Without ``rows``, these are all entities ``since`` a time and ``until`` another, once or
-        ``every`` so often.
+        If ``rows`` is None, joins all entities between ``since`` and ``until``, either once or at
+        the interval ``every``.
         """
         request = self._rows(features, **options)
         return as_result(
@@ -162,7 +182,12 @@ class DataMethods(Calls):
         )
 
     def materialize(self, view: str, until: Moment | None = None) -> MaterializeResult:
-        """Loads a view's history into the online store: the rows available before ``until``."""
+        """Loads a view's history into the online store.
+
+        Args:
+            view: The view's name.
+            until: Only load rows that were available before this time.
+        """
         request, title = {"until": time_text(until)}, f"materialize {view}"
         return as_result(
             self._work(feature_operations.materialize, title, view=view, request=request)
@@ -178,9 +203,15 @@ class DataMethods(Calls):
         explain: bool = False,
         text: bool = False,
     ) -> OnlineValues:
-        """Reads the online features of one entity: ``values`` and their ``states``.
+        """Returns one entity's online feature ``values`` and their ``states``.
 
-        With ``text``, keys and request fields are converted from text.
+        Args:
+            service: A feature service, or feature references.
+            keys: The entity keys, such as ``{"user_id": 7}``.
+            request: The values of request fields.
+            at: Read the values as of this time (default: now).
+            explain: Include where each value came from.
+            text: Parse keys and request fields from strings.
         """
         query: dict[str, Any] = {"features": joined(service), "keys": json_row("keys", keys)}
         query |= {"request": json_row("request", request), "at": time_text(at)}
@@ -203,7 +234,7 @@ class DataMethods(Calls):
         )
 
     def snapshot(self) -> Listing[OutageSnapshot]:
-        """Saves the features of tier 1 models, for outages of the online store."""
+        """Saves the features of tier 1 models as a fallback for online store outages."""
         return Listing(self._work(feature_operations.take_snapshot, "snapshot"))
 
     def _rows(
@@ -220,7 +251,7 @@ class DataMethods(Calls):
         project: str | Path | None = None,
         **more: Any,
     ) -> dict[str, Any]:
-        """The request to join rows; ``more`` has fields of it, and how the rows are written."""
+        """Builds a join request. ``more`` holds other request fields and parsing options."""
         request = {"features": joined(features), **split_written(more)}
         request |= {"within": length_text(within), "labelOn": joined(label_on) or None}
         request |= {"labelId": label_id or None, "asOf": time_text(as_of)}
@@ -232,11 +263,11 @@ class DataMethods(Calls):
         return list(self._do(feature_operations.offline_views, service=service))
 
     def sets(self) -> Listing[TrainingSetRecord]:
-        """Every training set, newest first."""
+        """Lists all training sets, newest first."""
         return Listing(self._do(join_operations.list_sets))
 
     def training_set(self, id: str) -> TrainingSetRecord:
-        """What a training set was made from, and where it is."""
+        """Returns a training set's inputs and location."""
         return as_result(self._do(join_operations.show_set, id=id))
 
     def make_set(
@@ -248,14 +279,19 @@ class DataMethods(Calls):
         shares: Mapping[str, float] | None = None,
         **options: Any,
     ) -> CreatedTrainingSet:
-        """Joins rows as ``write_join`` does into a stored training set; returns its record.
+        """Creates and stores a training set, and returns its metadata.
 
-        ``splits`` maps names to periods ``(from, until)``, ``shares`` to percentages of entities.
+        Args:
+            rows: A file or table with entity keys and a time column.
+            features: A service, or feature references.
+            splits: Maps split names to ``(from, until)`` periods.
+            shares: Maps split names to percentages of entities.
+            **options: The options of ``write_join``.
         """
         if splits is not None and not (
             isinstance(splits, Mapping) and all(map(_is_period, splits.values()))
         ):
-            hint = "Write splits={'train': (None, moment), 'test': (moment, None)}."
+            hint = "Pass splits={'train': (None, cutoff), 'test': (cutoff, None)}."
             raise BadInput(f"splits={splits!r} does not map names to periods", hint)
         periods = {
             name: f"{time_text(start) or ''}..{time_text(end) or ''}"
@@ -274,11 +310,11 @@ class DataMethods(Calls):
         return as_result(self._work(join_operations.rebuild_set, "rebuild", out=out, id=id))
 
     def tables(self) -> Listing[ListedTable]:
-        """The tables of the lake, with their sizes and snapshots."""
+        """Lists the lake's tables with their sizes and snapshot counts."""
         return Listing(self._do(lake_operations.list_tables))
 
     def table_history(self, table: str) -> Listing[TableSnapshot]:
-        """The snapshots of a table, the newest first."""
+        """Lists a table's snapshots, newest first."""
         return Listing(self._do(lake_operations.table_history, table=table))
 
     def maintain(
@@ -289,7 +325,7 @@ class DataMethods(Calls):
         return Listing(self._work(lake_operations.maintain, "maintain", request=request))
 
     def publish(self) -> Listing[PublishedTable]:
-        """Updates the tables in the company's catalog; each that cannot be has a ``problem``."""
+        """Publishes the tables to the external catalog. Failed tables have a ``problem``."""
         return Listing(self._work(lake_operations.publish, "publish"))
 
 

@@ -15,14 +15,14 @@ else:
     operations = lazy_module("tondo.app.discovery.operations")
 
 _PAGE = 10_000
-"""As many rows as an operation returns at most."""
+"""The maximum number of rows per request."""
 
 
 class DiscoveryMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for finding and describing features."""
 
     def features(self, text: str = "") -> Listing[ListedFeature]:
-        """Every feature, or those that match all the words of ``text``."""
+        """Lists all features, or only the features that match every word in ``text``."""
         return Listing(self.search_features(text, limit=None)["features"])
 
     def search_features(
@@ -37,19 +37,31 @@ class DiscoveryMethods(Calls):
         limit: int | None = 100,
         offset: int = 0,
     ) -> FeatureMatches:
-        """The ``features`` that match, the best first, and how many there are (``total``)."""
+        """Returns the matching ``features``, best match first, and their ``total`` count.
+
+        Args:
+            text: Words that must all occur in a feature's name, tags, owner, description
+                or columns.
+            owner: Only features with this owner.
+            tag: Only features with this tag.
+            entity: Only features of this entity.
+            source: Only features from this source.
+            deprecated: True for only deprecated features, False to exclude them.
+            limit: The maximum number of results, or None for all.
+            offset: The number of results to skip.
+        """
         filters: dict[str, Any] = {"text": text, "owner": owner, "tag": tag, "entity": entity}
         filters |= {"source": source, "deprecated": deprecated}
         rows: list[ListedFeature] = []
         while True:
             size = _PAGE if limit is None else min(limit - len(rows), _PAGE)
-            place = offset + len(rows)
-            page = self._do(operations.search_features, **filters, limit=size, offset=place)
+            start = offset + len(rows)
+            page = self._do(operations.search_features, **filters, limit=size, offset=start)
             rows += page["features"]
             if not page["features"] or len(rows) in (limit, page["total"] - offset):
                 page["features"] = rows
                 return as_result(page)
 
     def describe(self, ref: str) -> Description:
-        """Everything about a view, feature, service, source, column or model, and who uses it."""
+        """Describes a view, feature, service, source, column or model, including its users."""
         return as_result(self._do(operations.describe, of=ref))

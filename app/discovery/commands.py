@@ -48,27 +48,29 @@ Offset = Annotated[int, typer.Option(min=0, help="Skip this many results.")]
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
+    """Adds the ``list``, ``search`` and ``describe`` commands."""
     app.command("list")(_filters(list_features))
     app.command()(_filters(search))
     app.command()(describe)
 
 
 def list_features(
-    limit: Annotated[int | None, typer.Option(min=1, help="Show at most this many.")] = None,
+    limit: Annotated[int | None, typer.Option(min=1, help="Maximum number of results.")] = None,
     offset: Offset = 0,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
     filters: Any = None,
 ) -> None:
     """List features, by owner, tag, entity or source."""
-    none = "There are no features yet." if not filters else "No feature matches these filters."
-    _show(_found(project, "", filters, limit, offset), offset, output, none)
+    empty_message = (
+        "There are no features yet." if not filters else "No feature matches these filters."
+    )
+    _show(_found(project, "", filters, limit, offset), offset, output, empty_message)
 
 
 def search(
     text: Annotated[str, typer.Argument(help="The words to search for.")],
-    limit: Annotated[int, typer.Option(min=1, help="Show at most this many.")] = 100,
+    limit: Annotated[int, typer.Option(min=1, help="Maximum number of results.")] = 100,
     offset: Offset = 0,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
@@ -82,8 +84,10 @@ def search(
     if page["meant"]:
         note(f"Nothing matches {text!r}. Did you mean {page['meant']!r}?")
         page = _found(project, page["meant"], filters, limit, offset)
-    none = f"Nothing matches {text!r}." if not filters else "No feature matches these filters."
-    _show(page, offset, output, none)
+    empty_message = (
+        f"Nothing matches {text!r}." if not filters else "No feature matches these filters."
+    )
+    _show(page, offset, output, empty_message)
 
 
 def describe(
@@ -101,17 +105,17 @@ def describe(
         from tondo.app.discovery.service.describe import describe as describe_in
         from tondo.app.discovery.service.search import features_in
 
-        with features_in(library(project)) as known:
-            data = describe_in(known, platform().thing_called(ref))
+        with features_in(library(project)) as features:
+            data = describe_in(features, platform().thing_called(ref))
     show_one(data, output, lambda: _described_text(data))
 
 
 def _described_text(data: Description) -> str:
-    """YAML, then the statistics as a table with plots."""
-    shown = {name: value for name, value in data.items() if name != "statistics"}
+    """Formats a description as YAML, followed by a statistics table."""
+    fields = {name: value for name, value in data.items() if name != "statistics"}
     if not data.get("usersElsewhere"):
-        shown.pop("usersElsewhere", None)
-    text = as_yaml(shown)
+        fields.pop("usersElsewhere", None)
+    text = as_yaml(fields)
     return f"{text}\n\n{statistics_text(data['statistics'])}" if "statistics" in data else text
 
 
@@ -122,17 +126,17 @@ def _found(
     limit: int | None,
     offset: int,
 ) -> FeatureMatches:
-    """A page of the applied features, or of those in a project's files."""
+    """Returns a page of search results from the applied features or a project's files."""
     if project is None:
         return here().search_features(text, **filters, limit=limit, offset=offset)
     from tondo.app.discovery.service.index import Filters
     from tondo.app.discovery.service.search import features_in, search_in
 
-    with features_in(library(project)) as known:
-        return search_in(known, text, Filters(**filters), limit, offset)
+    with features_in(library(project)) as features:
+        return search_in(features, text, Filters(**filters), limit, offset)
 
 
-def _show(page: FeatureMatches, offset: int, output: Output, none: str) -> None:
+def _show(page: FeatureMatches, offset: int, output: Output, empty_message: str) -> None:
     columns: Columns[ListedFeature] = {
         "FEATURE": lambda row: row["ref"],
         "TYPE": lambda row: row["dtype"],
@@ -142,7 +146,7 @@ def _show(page: FeatureMatches, offset: int, output: Output, none: str) -> None:
         "MEANING": lambda row: row["expression"],
     }
     rows = page["features"]
-    show_list(rows, columns, output, none=none)
+    show_list(rows, columns, output, none=empty_message)
     if rows and (more := page["total"] - offset - len(rows)):
         note(f"{more:,} more: use --offset {offset + len(rows)} or a larger --limit")
     for remark in page["remarks"]:

@@ -1,4 +1,4 @@
-"""Features and what they are made of: found and described."""
+"""Operations that search and describe features."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from tondo.app.operations.project_lookup import homes_in
 def search_features(
     platform: Platform,
     who: Identity,
-    text: Annotated[str, Field(description="Words that must all be there.")] = "",
+    text: Annotated[str, Field(description="Search words, which must all match.")] = "",
     owner: str | None = None,
     tag: str | None = None,
     entity: str | None = None,
@@ -41,34 +41,34 @@ def search_features(
     offset: Annotated[int, Field(ge=0)] = 0,
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
 ) -> FeatureMatches:
-    """The features that match, the best first, and how many there are."""
+    """Returns the matching features, best match first, and the total count."""
     filters = Filters(owner, tag, entity, source, deprecated)
-    with applied_features(platform) as known:
+    with applied_features(platform) as discovery:
         if who.may(Role.VIEWER, EVERYWHERE):
-            return search_in(known, text, filters, limit, offset)
-        matches = search_in(known, text, filters)
+            return search_in(discovery, text, filters, limit, offset)
+        matches = search_in(discovery, text, filters)
     with platform.catalog() as catalog:
         projects = _views(catalog)
     rows = [
         row for row in matches["features"] if who.may(Role.VIEWER, projects.get(row["view"], ""))
     ]
-    shown = rows[offset : offset + limit]
-    return {"features": shown, "total": len(rows), "meant": "", "remarks": []}
+    page = rows[offset : offset + limit]
+    return {"features": page, "total": len(rows), "meant": "", "remarks": []}
 
 
 @operation("GET", "/description", Role.VIEWER, Scope.CHOSEN)
 def describe(
     platform: Platform,
     who: Identity,
-    of: Annotated[str, Field(description="As for `tondo features describe`.")],
+    of: Annotated[str, Field(description="A view, feature, service, source, column or model.")],
 ) -> Description:
-    """Everything about a view, feature, service, source, column or model, and who uses it.
+    """Describes a view, feature, service, source, column or model, including its users.
 
-    ``usersElsewhere`` counts users in projects that the caller may not see.
+    ``usersElsewhere`` counts users in projects that the caller cannot access.
     """
     try:
-        with applied_features(platform) as known:
-            description = describe_in(known, of_caller(platform, who).thing_called(of))
+        with applied_features(platform) as discovery:
+            description = describe_in(discovery, of_caller(platform, who).thing_called(of))
     except NotFound:
         if who.may(Role.VIEWER, EVERYWHERE):
             raise
@@ -104,30 +104,30 @@ def add_statistics(home: Home, description: FeatureDescription | ViewDescription
 
 
 def sees(platform: Platform, who: Identity) -> Callable[[str], bool]:
-    """Whether a caller may see a thing, which is named as in lineage."""
-    home = homes_in(platform)
+    """Returns a predicate for whether the caller can access a lineage node."""
+    project_of = homes_in(platform)
 
-    def is_seen(thing: str) -> bool:
-        addresses = addresses_of(thing)
-        project = next(filter(None, map(home, addresses)), "")
+    def is_visible(node: str) -> bool:
+        addresses = addresses_of(node)
+        project = next(filter(None, map(project_of, addresses)), "")
         return not addresses or who.may(Role.VIEWER, project)
 
-    return is_seen
+    return is_visible
 
 
 def hide_other_users(platform: Platform, who: Identity, description: Description) -> None:
-    """Removes users in projects that the caller may not see, and counts them instead."""
-    is_seen, hidden = sees(platform, who), 0
+    """Removes users in projects that the caller cannot access, and counts them instead."""
+    is_visible, hidden = sees(platform, who), 0
     if "services" in description:
         services = description["services"]
-        description["services"] = [name for name in services if is_seen(f"service/{name}")]
+        description["services"] = [name for name in services if is_visible(f"service/{name}")]
         hidden += len(services) - len(description["services"])
     if "models" in description:
         models = description["models"]
-        description["models"] = [name for name in models if is_seen(f"model/{name}")]
+        description["models"] = [name for name in models if is_visible(f"model/{name}")]
         hidden += len(models) - len(description["models"])
     deployments = description["deployments"]
-    description["deployments"] = [d for d in deployments if is_seen(f"deployment/{d['name']}")]
+    description["deployments"] = [d for d in deployments if is_visible(f"deployment/{d['name']}")]
     description["usersElsewhere"] = hidden + len(deployments) - len(description["deployments"])
 
 

@@ -40,7 +40,7 @@ class FeatureMatches(TypedDict):
 
 
 class DependentDeployment(TypedDict):
-    """A deployment that depends on a definition; ``version`` is null while it serves none."""
+    """A deployment that depends on a definition. ``version`` is null if it is not serving."""
 
     name: str
     model: str
@@ -67,7 +67,7 @@ class FeatureUsage(DefinitionUsers):
 
 @final
 class FeatureDescription(ListedFeature, FeatureUsage):
-    """A feature, the columns that it is ``madeOf``, and the ``features`` derived from it."""
+    """A feature, its input columns (``madeOf``) and the ``features`` derived from it."""
 
     fingerprint: str
     madeOf: list[str]
@@ -90,7 +90,7 @@ class ViewSource(TypedDict):
 
 
 class ViewInputs(TypedDict, total=False):
-    """What a view reads: a request view has only ``request``, a feature view all other keys."""
+    """A view's inputs: ``request`` for a request view, the other keys for a feature view."""
 
     entity: ViewEntity
     source: ViewSource

@@ -1,4 +1,4 @@
-"""Routes of features."""
+"""HTTP routes for feature views and lineage."""
 
 from __future__ import annotations
 
@@ -24,11 +24,13 @@ def show_view(
 ) -> FeatureDescription | ViewDescription:
     """A feature view, or one of its features, with its statistics, lineage and users.
 
-    ``usersElsewhere`` counts users in projects that the caller may not see.
+    ``usersElsewhere`` counts users in projects that the caller cannot access.
     """
-    with applied_features(platform) as known:
+    with applied_features(platform) as discovery:
         description = (
-            describe_feature(known, view, feature) if feature else describe_view(known, view)
+            describe_feature(discovery, view, feature)
+            if feature
+            else describe_view(discovery, view)
         )
     operations.add_statistics(platform.home, description)
     operations.hide_other_users(platform, who, description)
@@ -39,8 +41,8 @@ def show_view(
 def lineage(
     platform: Installed,
     who: Caller,
-    of: Annotated[str, Query(description="Such as `feature/VIEW:*` or `column/SOURCE.COLUMN`.")],
+    of: Annotated[str, Query(description="A node: `feature/VIEW:*` or `column/SOURCE.COLUMN`.")],
 ) -> LineageGraph:
-    """Everything that a thing is made of, and everything that depends on it, as a graph."""
-    with applied_features(platform) as known:
-        return graph_of(known.index, of, operations.sees(platform, who))
+    """Returns the graph of a node's upstream and downstream dependencies."""
+    with applied_features(platform) as discovery:
+        return graph_of(discovery.index, of, operations.sees(platform, who))

@@ -19,12 +19,19 @@ class StreamMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for streams."""
 
     def replay(self, source: str) -> ReplayedTopic:
-        """Turns the dead letters of a topic into events if they now fit, each exactly once."""
+        """Reprocesses a topic's dead letters. Each one that is now valid is ingested once.
+
+        Args:
+            source: The name of a source that reads a Kafka topic.
+        """
         return as_result(self._work(operations.replay_topic, f"replay {source}", source=source))
 
     def resume(self, source: str, start: str = "") -> ResumedTopic:
-        """Continues reading a topic that has stopped.
+        """Resumes reading a stopped Kafka topic.
 
-        If its offsets are no longer valid, ``start`` is ``earliest``, ``latest`` or ``0:120,1:95``.
+        Args:
+            source: The name of the source that reads the topic.
+            start: Where to resume if the stored offsets are no longer valid: ``earliest``,
+                ``latest``, or partition offsets such as ``0:120,1:95``.
         """
         return as_result(self._do(operations.resume_topic, source=source, start=start))

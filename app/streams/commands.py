@@ -9,7 +9,7 @@ import typer
 from tondo.app.client.session import here
 from tondo.app.terminal.output import Output, OutputOption, counted, show_one
 
-SourceArgument = Annotated[str, typer.Argument(help="A source that follows a topic.")]
+SourceArgument = Annotated[str, typer.Argument(help="A source that reads a Kafka topic.")]
 
 
 app = typer.Typer()
@@ -17,9 +17,9 @@ app = typer.Typer()
 
 @app.command()
 def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
-    """Turn a topic's dead letters into events, if they now fit.
+    """Reprocess a topic's dead letters, and ingest any that are now valid.
 
-    Each counts once, however often you run this.
+    Safe to rerun: each message is ingested at most once.
     """
     result = here().replay(source)
     lines = [f"replayed {counted(result['replayed'], 'dead letter')}; {result['left']:,} left"]
@@ -37,16 +37,16 @@ def resume(
         typer.Option(
             "--from",
             metavar="POSITION",
-            help="Where to continue if offsets went back or the topic is new: earliest, latest, "
+            help="Where to resume if offsets were reset or the topic is new: earliest, latest, "
             "or partitions with offsets, as in 0:120,1:95.",
         ),
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Continue reading a topic that has stopped.
+    """Resume reading a stopped topic.
 
-    Without --from, it sets aside the waiting messages that do not fit, and acknowledges alerts,
-    such as for messages that retention has removed.
+    Without --from, moves pending invalid messages to the dead-letter table and acknowledges alerts,
+    such as for messages lost to retention.
     """
     result = here().resume(source, start)
     show_one(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")

@@ -12,7 +12,7 @@ from tondo.features.system.progress import Advance
 
 @operation("POST", "/sources/{source}/replay", Role.DEVELOPER, noted="Source")
 def replay_topic(platform: Platform, source: str, advance: Advance) -> ReplayedTopic:
-    """Turns the dead letters of a topic into events, if they now fit."""
+    """Reprocesses a topic's dead letters, and ingests any that are now valid."""
     advance("replay", 0, 1)
     return topics.replay(platform, source)
 

@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 
 class TopicCounts(TypedDict):
-    """What became of a topic's messages; ``missing`` counts the events that lacked each field."""
+    """A topic's message counts by outcome. ``missing`` counts events without each field."""
 
     messages: int
     events: int
@@ -57,7 +57,7 @@ class ListedStream(StreamedSource):
 
 
 DeadLetterReason = TypedDict("DeadLetterReason", {"reason": str, "events": int, "from": str | None})
-DeadLetterReason.__doc__ = "How many events were rejected for a reason, and where one came from."
+DeadLetterReason.__doc__ = "A rejection reason, with its event count and an example origin."
 
 
 class StreamDetails(ListedStream):
@@ -67,14 +67,14 @@ class StreamDetails(ListedStream):
 
 
 class ReplayRejection(TypedDict):
-    """How many messages are still rejected for one reason."""
+    """The number of messages that are still rejected for one reason."""
 
     reason: str
     messages: int
 
 
 class ReplayedTopic(TypedDict):
-    """How many dead letters became events, and how many are ``left``."""
+    """The number of dead letters that were replayed, and the number ``left``."""
 
     source: str
     replayed: int
@@ -83,14 +83,14 @@ class ReplayedTopic(TypedDict):
 
 
 class ResumedTopic(TypedDict):
-    """What was done to resume a topic; ``actions`` is empty if there was nothing to do."""
+    """The ``actions`` taken to resume a topic, if any were needed."""
 
     source: str
     actions: list[str]
 
 
 class PartitionAppend(TypedDict):
-    """The events appended to one partition; ``offset`` is that of the first."""
+    """The events appended to one partition, starting at ``offset``."""
 
     partition: int
     offset: int

@@ -16,16 +16,16 @@ routes = Routes("Observations")
 
 @routes.add("GET", "/streams", Role.VIEWER, Scope.CHOSEN)
 def list_streams(platform: Installed, who: Caller) -> list[ListedStream]:
-    """How far each stream is, what waits, and how much was set aside."""
+    """Lists the streams with their lag, backlog and dead-letter counts."""
     return visible(streams(platform), who, lambda row: row["project"])
 
 
 @routes.add("GET", "/streams/{source}", Role.VIEWER)
 def stream(platform: Installed, source: str) -> StreamDetails:
-    """One stream, by the name of its source, and why events were set aside."""
+    """Returns the status of a source's stream, with the reasons for its dead letters."""
     with platform.catalog() as catalog:
         definition = catalog.get("Source", source).resource.definition
-    found = next((each for each in streams(platform) if each["source"] == source), None)
-    if found is None or not isinstance(definition, Source):
+    status = next((each for each in streams(platform) if each["source"] == source), None)
+    if status is None or not isinstance(definition, Source):
         raise NotFound(f"source {source} has no stream", "Set stream= in its definition.")
-    return {**found, "reasons": dead_letters(platform, definition)}
+    return {**status, "reasons": dead_letters(platform, definition)}

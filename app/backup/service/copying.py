@@ -1,6 +1,6 @@
-"""Copies the files of a home while other processes write to them, and records them.
+"""Copies a home's files while other processes write to them.
 
-Beside a copy is when it was made, and the digest of each file.
+Each backup also stores its creation time and the digest of every file.
 """
 
 from __future__ import annotations
@@ -22,20 +22,21 @@ from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.times import written
 
 HOME = "home"
-"""The folder of a backup that has the files."""
+"""The subfolder of a backup that holds the copied files."""
 RECORD, DIGESTS = "backup.json", "SHA256SUMS"
 _FORMAT = 1
 _CONTENT_ADDRESSED = frozenset({"artifacts", "snapshots"})
-"""Folders whose files keep their bytes, whatever their format."""
+"""Folders whose files are immutable and must be copied byte for byte."""
 _LEFT_OUT = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
 """Caches and locks."""
 _TEMPORARY = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
 
 
 class Copied(NamedTuple):
-    """The digest and size of a copy, and whether it takes space of its own.
+    """The digest and size of a copied file.
 
-    A database that cannot be read is copied byte by byte, and not ``is_whole``.
+    ``is_new`` is false for a hard link. ``is_whole`` is false for an unreadable database, which is
+    copied byte for byte.
     """
 
     digest: str
@@ -46,10 +47,10 @@ class Copied(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Copier:
-    """Copies files from one folder to another; those that have not changed are links.
+    """Copies files between folders, and hard-links unchanged files to the previous backup.
 
-    ``earlier`` is a former copy and ``digests`` has its digests. ``copied`` is what was copied, by
-    its path.
+    ``earlier`` is the previous backup and ``digests`` holds its file digests. ``copied`` collects
+    the results by path.
     """
 
     source: Path
@@ -59,9 +60,9 @@ class Copier:
     copied: dict[str, Copied] = field(default_factory=dict)
 
     def copy(self, name: str, *, databases: bool = True) -> None:
-        """Copies a file, or all that is in a folder, unless it is copied and has not changed.
+        """Copies a file or a whole folder, skipping files whose copy is up to date.
 
-        A file that disappears meanwhile is left out.
+        Files that are deleted during the copy are ignored.
         """
         for path in files_in(self.source, name):
             if databases or not _is_database(path):
@@ -78,21 +79,21 @@ class Copier:
         self.copied[path] = self._linked(file, path, copy) or copy_whole(file, path, copy)
 
     def _linked(self, file: Path, path: str, copy: Path) -> Copied | None:
-        """Links to the earlier copy of a file that has not changed since."""
+        """Hard-links an unchanged file to its previous backup, or returns None."""
         if self.earlier is None or path not in self.digests or _is_database(path):
             return None
-        former = self.earlier / path
+        previous = self.earlier / path
         try:
-            if not _is_same(file, former):
+            if not _is_same(file, previous):
                 return None
-            os.link(former, copy)
-        except OSError:  # it is gone, or the disk has no links
+            os.link(previous, copy)
+        except OSError:  # the file is gone, or the file system has no hard links
             return None
         return Copied(self.digests[path], copy.stat().st_size, is_new=False)
 
 
 def copy_whole(file: Path, path: str, copy: Path) -> Copied:
-    """Copies a file as it is at one moment; ``path`` is its place in the home."""
+    """Takes a consistent copy of a file. ``path`` is relative to the home."""
     is_whole = True
     if _is_database(path):
         try:
@@ -107,14 +108,14 @@ def copy_whole(file: Path, path: str, copy: Path) -> Copied:
             is_whole = False
     else:
         shutil.copy2(file, copy)
-    with copy.open("rb") as opened:
-        digest = hashlib.file_digest(opened, "sha256").hexdigest()
-        os.fsync(opened.fileno())
+    with copy.open("rb") as stream:
+        digest = hashlib.file_digest(stream, "sha256").hexdigest()
+        os.fsync(stream.fileno())
     return Copied(digest, copy.stat().st_size, is_whole=is_whole)
 
 
 def files_in(root: Path, name: str) -> Iterator[str]:
-    """The path of a file, or of all files in a folder that a copy needs."""
+    """Yields the relative paths to back up under ``name``, a file or a folder."""
     if name in _LEFT_OUT:
         return
     if not (root / name).is_dir():
@@ -126,9 +127,9 @@ def files_in(root: Path, name: str) -> Iterator[str]:
 
 
 def _is_same(file: Path, copy: Path) -> bool:
-    """Whether a file still has the size and time that it was copied with."""
-    now, then = file.stat(), copy.stat()
-    return (now.st_size, now.st_mtime_ns) == (then.st_size, then.st_mtime_ns)
+    """Checks whether a file and its copy have the same size and modification time."""
+    file_stat, copy_stat = file.stat(), copy.stat()
+    return (file_stat.st_size, file_stat.st_mtime_ns) == (copy_stat.st_size, copy_stat.st_mtime_ns)
 
 
 def _is_database(path: str) -> bool:
@@ -150,27 +151,27 @@ def _copy_sqlite(file: Path, copy: Path) -> None:
 
 def _copy_lmdb(file: Path, copy: Path) -> None:
     is_folder = file.name == "data.mdb"
-    place = file.parent if is_folder else file
-    with lmdb.open(str(place), subdir=is_folder, readonly=True, create=False) as source:
+    path = file.parent if is_folder else file
+    with lmdb.open(str(path), subdir=is_folder, readonly=True, create=False) as source:
         source.copy(str(copy.parent if is_folder else copy))
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """When a backup was begun (RFC 3339), and where the platform keeps what it does not have."""
+    """A backup's start time (RFC 3339) and the external stores that it does not cover."""
 
     at: str
     elsewhere: tuple[str, ...]
     format: int = _FORMAT
 
 
-def stamp(moment: int) -> str:
-    """A time (UTC µs) as a name of a file."""
-    return written(moment).replace(":", "-")
+def stamp(timestamp: int) -> str:
+    """Formats a timestamp (UTC µs) for use in a file name."""
+    return written(timestamp).replace(":", "-")
 
 
 def write_record(folder: Path, record: Record, copied: Mapping[str, Copied]) -> None:
-    """Writes the digests in the format of ``sha256sum``, and then the record."""
+    """Writes the digests in ``sha256sum`` format, then the manifest."""
     lines = (f"{copy.digest}  {HOME}/{path}\n" for path, copy in sorted(copied.items()))
     with (folder / DIGESTS).open("w") as file:
         file.writelines(lines)
@@ -178,23 +179,23 @@ def write_record(folder: Path, record: Record, copied: Mapping[str, Copied]) -> 
 
 
 def read_record(folder: Path) -> Record:
-    """The record of a backup. Raises DamagedData, or BadInput if a newer release wrote it."""
+    """Reads a backup's manifest. Raises DamagedData, or BadInput if its format is too new."""
     try:
         data = orjson.loads((folder / RECORD).read_bytes())
         if data["format"] > _FORMAT:
-            raise BadInput(f"{folder} was made by a newer release", "Restore it with that one.")
+            raise BadInput(f"{folder} was made by a newer release", "Upgrade Tondo to restore it.")
         return Record(data["at"], tuple(data["elsewhere"]), data["format"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise DamagedData(f"{folder} has no readable {RECORD}", "Use another backup.") from error
 
 
 def read_digests(folder: Path) -> dict[str, str]:
-    """The digest of each file of a backup, by its path in the home."""
+    """Returns a backup's file digests, keyed by path relative to the home."""
     return digests_in((folder / DIGESTS).read_text())
 
 
 def digests_in(text: str) -> dict[str, str]:
-    """The same from the content of the file with the digests."""
+    """Parses the contents of a SHA256SUMS file into digests keyed by path."""
     pairs = (line.partition(f"  {HOME}/") for line in text.split("\n") if line)
     return {path: digest for digest, _, path in pairs}
 
@@ -204,11 +205,11 @@ def backups_in(folder: Path) -> list[Path]:
     return sorted(_complete(folder.iterdir())) if folder.is_dir() else []
 
 
-def backup_at(place: Path) -> Path:
-    """A backup, or the latest one in a folder of backups. Raises NotFound if there is none."""
-    backups = [*backups_in(place), *_complete([place])]
+def backup_at(path: Path) -> Path:
+    """Returns the backup at a path, or the latest backup inside it. Raises NotFound."""
+    backups = [*backups_in(path), *_complete([path])]
     if not backups:
-        raise NotFound(f"there is no backup in {place}", "Make one: tondo backup FOLDER")
+        raise NotFound(f"no backup found in {path}", "Create one: tondo backup FOLDER")
     return backups[-1]
 
 

@@ -1,4 +1,4 @@
-"""Which erasures a backup already reflects."""
+"""Determines which erasures have been applied to a backup."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from tondo.app.backup.service.copying import DIGESTS
 
 
 def content_digest(backup: Path) -> str:
-    """Identifies the files of a backup. Its name does not: an uncleaned copy has the same one."""
+    """Returns a digest of a backup's files. Unlike the name, it changes after an erasure."""
     return f"sha256:{hashlib.sha256((backup / DIGESTS).read_bytes()).hexdigest()}"
 
 
 def undone_erasures(proofs: Path, restored_proofs: Path, backup: Path) -> Iterator[str]:
-    """The ids of the erasures in ``proofs`` whose data a restore of the backup may bring back."""
+    """Yields the ids of the erasures in ``proofs`` that restoring the backup may undo."""
     digest = content_digest(backup)
     for path in sorted(proofs.glob("*.json")):
         restored = restored_proofs / path.name

@@ -1,10 +1,9 @@
-"""``tondo backup``: a copy of the home as of one moment, while the platform runs.
+"""``tondo backup``: takes a consistent copy of the home while the platform runs.
 
-Whatever was stored before that moment is in the copy. It is made twice. The first time copies what
-is large and rarely changes. The second time is quick, and copies files before those that they refer
-to: since these are written first, a copy never refers to something that it does not have. So the
-state of streams comes before the values that they wrote and before their events, and the registry
-before its packages. What is deleted meanwhile is there from the first time.
+The copy takes two passes. The first copies large files that rarely change. The second is fast and
+copies each file before the files that it references. Referenced files are always written first, so
+the backup has no dangling references: stream state is copied before online values and events, and
+the registry before its packages. The first pass covers files that are deleted in the meantime.
 """
 
 from __future__ import annotations
@@ -40,15 +39,16 @@ from tondo.training.gallery import SqliteGallery
 from tondo.training.gallery.lock import WriterLock
 
 LEFT = ".part-"
-"""How the names of folders begin that are not complete yet."""
+"""The name prefix of incomplete backup folders."""
 _REFERRING = ("control", "llm", "keys", "gallery", "stream", "online")
 
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """A backup: its place, its size, and how much of that no earlier one has.
+    """A finished backup's location and size. ``new_bytes`` excludes files shared with others.
 
-    ``damaged`` says what was damaged already, ``elsewhere`` what the platform keeps on servers.
+    ``damaged`` lists files that were already corrupt, and ``elsewhere`` lists data on external
+    servers.
     """
 
     place: Path | str
@@ -60,10 +60,10 @@ class Backup:
 
 
 def back_up(platform: Platform, folder: Path, keep: int | None, report: Advance) -> Backup:
-    """Makes a backup in a folder, whole or not at all, and removes all but the latest ``keep``.
+    """Creates a backup in a folder atomically, and deletes all but the latest ``keep``.
 
-    Removes none if anything was damaged, since an earlier backup may have it whole.
-    Raises Conflict while another backup is made there.
+    Deletes nothing if a file was damaged, because an older backup may have an intact copy. Raises
+    Conflict if another backup to the folder is in progress.
     """
     home = existing_home(platform)
     if folder.resolve().is_relative_to(home):
@@ -78,7 +78,7 @@ def back_up(platform: Platform, folder: Path, keep: int | None, report: Advance)
 
 
 def existing_home(platform: Platform) -> Path:
-    """The folder to back up. Raises BadInput if there is none."""
+    """Returns the home's path. Raises BadInput if it does not exist."""
     home = platform.home.root.resolve()
     if not home.is_dir():
         raise BadInput(f"there is nothing to back up in {home}", "Check TONDO_HOME.")
@@ -87,11 +87,11 @@ def existing_home(platform: Platform) -> Path:
 
 @contextmanager
 def alone(folder: Path) -> Iterator[None]:
-    """Keeps others from making a backup here, and removes what a killed process has left."""
+    """Locks a backup folder, and deletes partial backups left by a killed process."""
     lock = WriterLock(folder / ".lock", "tondo backup")
     try:
-        for left in folder.glob(f"{LEFT}*"):
-            shutil.rmtree(left)
+        for leftover in folder.glob(f"{LEFT}*"):
+            shutil.rmtree(leftover)
         yield
     finally:
         lock.release()
@@ -99,29 +99,29 @@ def alone(folder: Path) -> Iterator[None]:
 
 def _made(platform: Platform, home: Path, folder: Path, report: Advance) -> Backup:
     now = platform.clock.now()
-    place = folder / stamp(now)
-    part = folder / f"{LEFT}{place.name}"
-    part.mkdir(mode=0o700)  # there are keys in it
+    destination = folder / stamp(now)
+    staging = folder / f"{LEFT}{destination.name}"
+    staging.mkdir(mode=0o700)  # it contains API keys
     try:
-        (part / HOME).mkdir()
+        (staging / HOME).mkdir()
         latest = next(reversed(backups_in(folder)), None)
-        known = read_digests(latest) if latest else {}
-        copier = Copier(home, part / HOME, latest and latest / HOME, known)
+        digests = read_digests(latest) if latest else {}
+        copier = Copier(home, staging / HOME, latest and latest / HOME, digests)
         copy_home(platform, copier, report)
         damaged = sorted(path for path, copy in copier.copied.items() if not copy.is_whole)
-        damaged += _altered(Home(part / HOME), platform.clock)
+        damaged += _altered(Home(staging / HOME), platform.clock)
         record = Record(written(now), tuple(_elsewhere(platform.settings)))
-        write_record(part, record, copier.copied)
-        part.rename(place)
+        write_record(staging, record, copier.copied)
+        staging.rename(destination)
     except (OSError, sqlite3.Error) as error:
         raise Unavailable(
             f"the backup failed: {error}", "The partial backup was removed."
         ) from error
     finally:
-        shutil.rmtree(part, ignore_errors=True)
+        shutil.rmtree(staging, ignore_errors=True)
     copied = copier.copied.values()
     return Backup(
-        place,
+        destination,
         files=len(copied),
         bytes=sum(each.bytes for each in copied),
         new_bytes=sum(each.bytes for each in copied if each.is_new),
@@ -131,7 +131,7 @@ def _made(platform: Platform, home: Path, folder: Path, report: Advance) -> Back
 
 
 def copy_home(platform: Platform, copier: Copier, report: Advance) -> None:
-    """Copies a home as of one moment."""
+    """Takes a consistent copy of a home."""
     home = platform.home
     names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)
     for number, name in enumerate(names):
@@ -154,18 +154,18 @@ def copy_home(platform: Platform, copier: Copier, report: Advance) -> None:
 
 
 def _altered(copy: Home, clock: Clock) -> Iterator[str]:
-    """Checks the records of all changes, of resources and of model versions."""
-    for path, opened in ((copy.catalog, Catalog), (copy.gallery, SqliteGallery)):
+    """Verifies the audit logs of the catalog and the model registry, and yields any errors."""
+    for path, store_class in ((copy.catalog, Catalog), (copy.gallery, SqliteGallery)):
         try:
             if path.exists():
-                with opened(path, clock, read_only=True) as checked:
-                    checked.verify()
+                with store_class(path, clock, read_only=True) as store:
+                    store.verify()
         except TondoError as error:
             yield f"{path.name}: {error}"
 
 
 def _elsewhere(settings: Settings) -> Iterator[str]:
-    """What the platform keeps on servers."""
+    """Describes the data on external servers, which a backup does not include."""
     if settings.state.url:
         yield "resources, model versions and tables: in PostgreSQL and at storage.url"
     if settings.online.store != "embedded":

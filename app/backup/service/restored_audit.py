@@ -1,6 +1,7 @@
-"""Carries the audit log over a restore, because what was recorded after the backup did happen.
+"""Preserves the audit log across a restore, since actions after the backup still happened.
 
-The restored catalog and registry cannot hold their later entries, so these join the change log.
+The restored catalog and registry cannot hold their newer entries, so those are appended to the
+change log.
 """
 
 from __future__ import annotations
@@ -41,63 +42,66 @@ from tondo.genai_gateway.records.chain import chained_line, last_line, verify_au
 from tondo.training.gallery import Audit
 
 _KEYS = (KEY, "LlmKey")
-"""The kinds whose present state a restore keeps."""
+"""The resource kinds that a restore does not roll back."""
 _EFFECTIVE = (DONE, INTERRUPTED, NOT_RECORDED)
 """The outcomes of attempts that have, or may have, changed something."""
 _UNDONE = "undone by the restore at"
 _NOT_UNDONE = (*_KEYS, ACCESS, "Job", PLATFORM, "Work")
 _UNREADABLE = (TondoError, sqlite3.Error, OSError, ValueError, LookupError, TypeError)
 _identity = attrgetter("at", "actor", "action", "kind", "name")
-"""What stays the same when an entry is carried over."""
+"""The fields that identify an entry before and after it is carried over."""
 
 
 def carry_over(home: Platform, backup: Platform, record: Record) -> list[LostChange]:
-    """Adds the entries that only ``home`` has to the logs of ``backup``, a copy of a backup.
+    """Appends the audit entries that only ``home`` has to the restored copy, ``backup``.
 
-    Returns rows for the report of the restore. Damaged entries are left out: a new hash would make
+    Returns rows for the restore report. Damaged entries are skipped, because rehashing would make
     them look genuine. Raises OSError.
     """
     with suppress(*_UNREADABLE):
         settle(home, is_final=True)
-    logged, is_whole = _read_log(home.home.changes)
-    known = Counter(map(_identity, _read_log(backup.home.changes)[0]))
-    decided = list[Change]()
+    logged, is_intact = _read_log(home.home.changes)
+    backed_up = Counter(map(_identity, _read_log(backup.home.changes)[0]))
+    decisions = list[Change]()
     for read in (_catalog_entries, _registry_entries):
-        with suppress(*_UNREADABLE):  # the report of the restore names what cannot be read
-            known.update(map(_identity, read(backup)))
-            decided += read(home)
-    later = list(_without(logged, known))
+        with suppress(*_UNREADABLE):  # the restore report lists unreadable stores
+            backed_up.update(map(_identity, read(backup)))
+            decisions += read(home)
+    new_changes = list(_without(logged, backed_up))
     note = (
         f"{_UNDONE} {written(home.clock.now())}{', except on servers' if record.elsewhere else ''}"
     )
-    entries = sorted([*later, *_without(decided, known)], key=attrgetter("at"))
+    entries = sorted([*new_changes, *_without(decisions, backed_up)], key=attrgetter("at"))
     _append(backup.home.changes, [_marked(each, note) for each in entries])
-    damaged = [] if is_whole else [home.home.changes.name]
+    damaged = [] if is_intact else [home.home.changes.name]
     damaged += _copy_gateway_logs(home, backup)
-    return list(_summary(later, damaged))
+    return list(_summary(new_changes, damaged))
 
 
-def _summary(later: list[Change], damaged: list[str]) -> Iterator[LostChange]:
-    """One row for each kind of change to a subject, with the time of the last one."""
+def _summary(new_changes: list[Change], damaged: list[str]) -> Iterator[LostChange]:
+    """Yields one report row per subject and action, with the time of the latest change."""
     groups = defaultdict[tuple[str, str, str], list[Change]](list)
-    for change in later:
+    for change in new_changes:
         is_lost = _UNDONE not in change.reason  # or else an earlier restore has reported it
         is_backup = (change.kind, change.name) == (PLATFORM, "backup")
         if change.outcome in _EFFECTIVE and is_lost and not is_backup:
             groups[change.kind, change.name, change.action].append(change)
     for (kind, name, action), changes in groups.items():
         times = f", {len(changes):,} times" if len(changes) > 1 else ""
-        kept = " (kept)" if kind in _KEYS else ""
-        yield report_row(kind.lower() or "model", name, f"{action}{times}{kept}", changes[-1].at)
+        suffix = " (kept)" if kind in _KEYS else ""
+        yield report_row(kind.lower() or "model", name, f"{action}{times}{suffix}", changes[-1].at)
     for log in damaged:
         yield report_row("audit log", log, "damaged; some entries are only in the former home")
 
 
-def _without(changes: Iterable[Change], known: Counter[Any]) -> Iterator[Change]:
-    """Compares entries, not positions: after an earlier restore the two logs have diverged."""
+def _without(changes: Iterable[Change], backed_up: Counter[Any]) -> Iterator[Change]:
+    """Yields the changes that are not in ``backed_up``.
+
+    Compares by content, because positions diverge after a restore.
+    """
     for change in changes:
-        if known[_identity(change)]:
-            known[_identity(change)] -= 1
+        if backed_up[_identity(change)]:
+            backed_up[_identity(change)] -= 1
         else:
             yield change
 
@@ -109,8 +113,8 @@ def _marked(change: Change, note: str) -> Change:
 
 
 def _read_log(path: Path) -> tuple[list[Change], bool]:
-    """The entries whose hash follows from the line before, and whether all of them do."""
-    changes, is_whole, before = list[Change](), True, "0" * 64
+    """Returns the entries with a valid chained hash, and whether the whole log is valid."""
+    changes, is_intact, previous_hash = list[Change](), True, "0" * 64
     try:
         lines = path.read_bytes().split(b"\n")[:-1]  # a crash may have left half a line
     except OSError as error:
@@ -118,14 +122,14 @@ def _read_log(path: Path) -> tuple[list[Change], bool]:
     for line in lines:
         try:
             data = orjson.loads(line)
-            expected, before = chained_line(before, data["record"])[0], data["hash"]
-            if expected == before:
+            expected, previous_hash = chained_line(previous_hash, data["record"])[0], data["hash"]
+            if expected == previous_hash:
                 changes.append(Change(**data["record"]))
                 continue
         except (ValueError, LookupError, TypeError):
             pass
-        is_whole = False
-    return changes, is_whole
+        is_intact = False
+    return changes, is_intact
 
 
 def _catalog_entries(platform: Platform) -> list[Change]:
@@ -167,7 +171,7 @@ def _append(path: Path, changes: list[Change]) -> None:
 
 
 def _copy_gateway_logs(home: Platform, backup: Platform) -> Iterator[str]:
-    """Copies each log that continues the backup's, and yields the names of the damaged ones."""
+    """Copies gateway logs that grew since the backup, and yields the names of damaged logs."""
     for path in sorted(home.home.gateway.parent.glob("audit/*.jsonl")):
         copy = backup.home.root / path.relative_to(home.home.root)
         verdict = verify_audit(path)

@@ -1,4 +1,4 @@
-"""``tondo restore``: puts a backup in the place of the home, whole or not at all."""
+"""``tondo restore``: atomically replaces the home with a backup."""
 
 from __future__ import annotations
 
@@ -35,14 +35,15 @@ from tondo.features.system.progress import Advance
 from tondo.training.gallery.port import Audit
 
 CarryOver = Callable[[Platform, Platform, Record], Sequence[LostChange]]
-"""Adds the later entries of a home's audit log to the copy of a backup, and summarizes them."""
+"""Copies a home's newer audit entries into a restored backup, and summarizes them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """Which backup the home now is, and where the former home is, if there was one.
+    """The result of a restore.
 
-    ``lost`` is what only the former home has, see ``_later``.
+    ``former`` is where the previous home was moved, if there was one. ``lost`` lists the changes
+    made after the backup.
     """
 
     folder: Path
@@ -52,27 +53,27 @@ class Restored:
 
 
 def restore(platform: Platform, place: Path, report: Advance, carry_over: CarryOver) -> Restored:
-    """Replaces the home by a backup, or by the latest one in a folder of backups.
+    """Replaces the home with a backup, or with the latest backup in a folder.
 
-    The present home is renamed. Raises Conflict while the platform runs, and DamagedData for a
-    backup that is not what was written; nothing has changed then.
+    The current home is renamed. Raises Conflict if the platform is running and DamagedData if the
+    backup is corrupt; in both cases nothing is changed.
     """
     folder = backup_at(place)
     record, home = read_record(folder), platform.home.root.absolute()
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
-    part = home.with_name(f".{home.name}.restoring")
-    shutil.rmtree(part, ignore_errors=True)
+    staging = home.with_name(f".{home.name}.restoring")
+    shutil.rmtree(staging, ignore_errors=True)
     try:
-        part.mkdir(mode=0o700, parents=True)
-        copy_checked(folder, part, report)
-        _keep_keys(home, part)
-        lost = _later(platform, part, folder, carry_over) if home.exists() else []
-        former = _exchanged(home, part, platform.clock.now())
+        staging.mkdir(mode=0o700, parents=True)
+        copy_checked(folder, staging, report)
+        _keep_keys(home, staging)
+        lost = _later(platform, staging, folder, carry_over) if home.exists() else []
+        former = _exchanged(home, staging, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"{home} was not restored: {error}", _HINT) from error
     finally:
-        shutil.rmtree(part, ignore_errors=True)
+        shutil.rmtree(staging, ignore_errors=True)
     return Restored(folder, record, former, lost)
 
 
@@ -80,31 +81,31 @@ _HINT = "Check the disk. If the home is a mounted disk, set TONDO_HOME to a fold
 
 
 def backup_places(platform: Platform) -> list[str]:
-    """The folders and URLs of backups that the audit log names, oldest first."""
+    """Returns the backup paths and URLs from the audit log, oldest first."""
     changes = (c for c in recorded_changes(platform) if (c.kind, c.name) == (PLATFORM, "backup"))
-    # The place of a failed restore may be a typo, or have somebody else's backups.
-    known = (c for c in changes if not (c.action == "restore" and c.outcome in UNSUCCESSFUL))
-    return list(dict.fromkeys(change.what for change in known if change.what))
+    # A failed restore's location may be a typo, or hold someone else's backups.
+    trusted = (c for c in changes if not (c.action == "restore" and c.outcome in UNSUCCESSFUL))
+    return list(dict.fromkeys(change.what for change in trusted if change.what))
 
 
 @contextmanager
-def failed_restore_on_record(platform: Platform, place: str) -> Iterator[None]:
-    """Records a restore that fails or is cancelled, in the home that it did not replace."""
+def failed_restore_on_record(platform: Platform, location: str) -> Iterator[None]:
+    """Records a failed or canceled restore in the current home's audit log."""
     try:
         yield
     except BaseException as error:
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
-            if any(platform.home.root.iterdir()):  # an empty one must stay empty for the next try
-                record_failure(platform, error, PLATFORM, "backup", "restore", place)
+            if any(platform.home.root.iterdir()):  # an empty home must stay empty for a retry
+                record_failure(platform, error, PLATFORM, "backup", "restore", location)
         raise
 
 
-def copy_checked(folder: Path, part: Path, report: Advance) -> None:
-    """Copies every file of a backup. Raises DamagedData for one that is missing or differs."""
+def copy_checked(folder: Path, staging: Path, report: Advance) -> None:
+    """Copies a backup's files. Raises DamagedData if a file is missing or corrupt."""
     digests = read_digests(folder)
     for number, (path, digest) in enumerate(digests.items()):
         report("files", number, len(digests))
-        copy = part / path
+        copy = staging / path
         copy.parent.mkdir(parents=True, exist_ok=True)
         with suppress(FileNotFoundError):
             shutil.copy2(folder / HOME / path, copy)
@@ -116,17 +117,17 @@ def copy_checked(folder: Path, part: Path, report: Advance) -> None:
         )
 
 
-def _keep_keys(home: Path, part: Path) -> None:
-    """Takes the keys of the present home, because the backup has some that were revoked since."""
+def _keep_keys(home: Path, staging: Path) -> None:
+    """Preserves the current API keys, because the backup may contain revoked keys."""
     for name in ("keys", "llm/keys.json"):
         if not (home / "keys").exists() and not (home / name).exists():
             continue
-        _remove(part / name)
+        _remove(staging / name)
         if (home / name).is_dir():
-            shutil.copytree(home / name, part / name)
+            shutil.copytree(home / name, staging / name)
         elif (home / name).exists():
-            (part / name).parent.mkdir(exist_ok=True)
-            shutil.copy2(home / name, part / name)
+            (staging / name).parent.mkdir(exist_ok=True)
+            shutil.copy2(home / name, staging / name)
 
 
 def _remove(path: Path) -> None:
@@ -136,15 +137,15 @@ def _remove(path: Path) -> None:
         path.unlink(missing_ok=True)
 
 
-def _exchanged(home: Path, part: Path, now: int) -> Path | None:
-    """Moves the new home to its place, and returns where the former one is, if it had files."""
+def _exchanged(home: Path, staging: Path, now: int) -> Path | None:
+    """Swaps in the restored home. Returns the old home's new path, or None if it was empty."""
     if not home.exists() or not any(home.iterdir()):
-        part.rename(home)
+        staging.rename(home)
         return None
     former = home.with_name(f"{home.name}.before-{stamp(now)}")
     home.rename(former)
     try:
-        part.rename(home)
+        staging.rename(home)
     except OSError:
         former.rename(home)
         raise
@@ -152,12 +153,12 @@ def _exchanged(home: Path, part: Path, now: int) -> Path | None:
 
 
 def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) -> list[LostChange]:
-    """Lists what came after a copy of the home, and adds it to the copy's audit log.
+    """Lists the changes made since the backup, and adds them to the restored audit log.
 
-    A part that cannot be read is listed as well.
+    Unreadable stores are listed too.
     """
-    then = replace(platform, settings=platform.settings.model_copy(update={"home": copy}))
-    parts: dict[str, Callable[[Platform, Platform], Iterator[LostChange]]] = {
+    restored = replace(platform, settings=platform.settings.model_copy(update={"home": copy}))
+    comparisons: dict[str, Callable[[Platform, Platform], Iterator[LostChange]]] = {
         "resources": _resources,
         "registry": _registry,
         "tables": _rows,
@@ -165,68 +166,70 @@ def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) 
         "erasures": partial(_erasures, backup),
     }
     rows: list[LostChange] = []
-    for name, part in parts.items():
+    for name, compare in comparisons.items():
         try:
-            rows += part(platform, then)
+            rows += compare(platform, restored)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
             rows.append(report_row(name, "all", f"unknown, since they cannot be read: {error}"))
-    return [*rows, *carry_over(platform, then, read_record(backup))]
+    return [*rows, *carry_over(platform, restored, read_record(backup))]
 
 
 def report_row(what: str, name: str, change: str, at: int | None = None) -> LostChange:
-    """A row of ``Restored.lost``; ``at`` is in UTC µs."""
+    """Builds a row of the restore report. ``at`` is in UTC µs."""
     return {"what": what, "name": name, "change": change, "at": written(at) if at else None}
 
 
-def _resources(now: Platform, then: Platform) -> Iterator[LostChange]:
-    with now.catalog() as catalog, then.catalog() as former:
+def _resources(current: Platform, restored: Platform) -> Iterator[LostChange]:
+    with current.catalog() as catalog, restored.catalog() as former:
         for event in catalog.events(after=former.position()):
             yield report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
-def _registry(now: Platform, then: Platform) -> Iterator[LostChange]:
-    with now.gallery() as gallery, then.gallery() as former:
+def _registry(current: Platform, restored: Platform) -> Iterator[LostChange]:
+    with current.gallery() as gallery, restored.gallery() as former:
         for entry in cast(Audit, gallery).entries(after=cast(Audit, former).position()):
             yield report_row("model", entry.subject, entry.action, entry.at)
 
 
-def _rows(now: Platform, then: Platform) -> Iterator[LostChange]:
-    former = _row_counts(then.home.lake)
-    for name, rows in _row_counts(now.home.lake).items():
+def _rows(current: Platform, restored: Platform) -> Iterator[LostChange]:
+    former = _row_counts(restored.home.lake)
+    for name, rows in _row_counts(current.home.lake).items():
         if rows != former.get(name, 0):
             yield report_row("table", name, f"{rows - former.get(name, 0):+,} rows")
 
 
 def _row_counts(lake: Path) -> Mapping[str, int]:
-    """The rows of each table, without a look at its files."""
+    """Returns each table's row count, using only its metadata."""
     if not (lake / CATALOG).exists():
         return {}
     query = "SELECT table_namespace || '.' || table_name, metadata_location FROM iceberg_tables"
     with closing(sqlite3.connect(lake / CATALOG, timeout=30)) as catalog:
         files = dict(catalog.execute(query))
     counts = {}
-    for name, at in files.items():
-        table = orjson.loads(lake.joinpath(*Path(at).parts[-4:]).read_bytes())
+    for name, location in files.items():
+        table = orjson.loads(lake.joinpath(*Path(location).parts[-4:]).read_bytes())
         snapshots = {each["snapshot-id"]: each["summary"] for each in table.get("snapshots", ())}
         latest = snapshots.get(table.get("current-snapshot-id"), {})
         counts[name] = int(latest.get("total-records", 0))
     return counts
 
 
-def _events(now: Platform, then: Platform) -> Iterator[LostChange]:
-    is_on_server = now.settings.stream.log != "embedded"
-    if is_on_server and any(row["name"].startswith("Source/") for row in _resources(now, then)):
+def _events(current: Platform, restored: Platform) -> Iterator[LostChange]:
+    is_on_server = current.settings.stream.log != "embedded"
+    if is_on_server and any(
+        row["name"].startswith("Source/") for row in _resources(current, restored)
+    ):
         advice = "later events stay in the log: apply your current sources before tondo up"
         yield report_row("stream", "all", advice)
-    for stream in sorted(now.home.log.glob("*/partitions")):
+    for stream in sorted(current.home.log.glob("*/partitions")):
         name = stream.parent.name
-        new = _end(now, name) - _end(then, name)
+        new = _end(current, name) - _end(restored, name)
         if new:
             yield report_row("stream", name, f"{new:+,} events")
 
 
 def _end(platform: Platform, stream: str) -> int:
-    """The number of events that a stream ever had."""
+    """Returns the total number of events ever appended to a stream."""
     partitions = platform.home.log / stream / "partitions"
     if not partitions.exists():
         return 0
@@ -235,6 +238,6 @@ def _end(platform: Platform, stream: str) -> int:
         return sum(log.end(partition) for partition in range(log.partitions))
 
 
-def _erasures(backup: Path, now: Platform, then: Platform) -> Iterator[LostChange]:
-    for erasure in undone_erasures(now.home.erasures, then.home.erasures, backup):
+def _erasures(backup: Path, current: Platform, restored: Platform) -> Iterator[LostChange]:
+    for erasure in undone_erasures(current.home.erasures, restored.home.erasures, backup):
         yield report_row("erasure", erasure, "must be done again: tondo features erase")

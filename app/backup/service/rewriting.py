@@ -1,4 +1,4 @@
-"""Erases an entity from backups: each is opened as a home of its own, cleaned, and copied again."""
+"""Erases an entity from backups by restoring, cleaning and rewriting each backup."""
 
 from __future__ import annotations
 
@@ -47,42 +47,42 @@ _AWAY = "not reachable from here: remove old backups"
 
 
 def erase_in_backups(platform: Platform, erase: Erase, report: Advance) -> list[ErasedBackup]:
-    """Cleans all backups that this installation has made and can reach, and lists the others.
+    """Erases the entity from all reachable backups, and reports the unreachable ones.
 
     A backup is replaced only when its new copy is complete.
     """
     locations = backup_places(platform)
     return [
         row
-        for place in locations
+        for location in locations
         for row in (
-            _on_storage(platform, place.rstrip("/"), erase, report)
-            if is_stored(place)
-            else _in_folder(place, locations, erase, report)
+            _on_storage(platform, location.rstrip("/"), erase, report)
+            if is_stored(location)
+            else _in_folder(location, locations, erase, report)
         )
     ]
 
 
 def has_leftovers(row: ErasedBackup) -> bool:
-    """Whether a backup is within reach, and may still have data of the entity."""
+    """Checks whether a reachable backup may still contain the entity's data."""
     return bool(row["left"]) and row["left"] != _AWAY
 
 
 def _in_folder(
-    place: str, locations: Collection[str], erase: Erase, report: Advance
+    location: str, locations: Collection[str], erase: Erase, report: Advance
 ) -> Iterator[ErasedBackup]:
-    folder = on_disk(place).absolute()
+    folder = on_disk(location).absolute()
     if not folder.is_dir():
-        yield {"backup": place, "rows": None, "left": _AWAY}
+        yield {"backup": location, "rows": None, "left": _AWAY}
         return
     if (folder / RECORD).is_file():  # a restore names a single backup
         folder = folder.parent
-    if str(folder) != place and str(folder) in locations:
+    if str(folder) != location and str(folder) in locations:
         return
-    if not on_disk(place).is_absolute():
-        # Earlier releases recorded it like this. From here, it may be another installation's.
+    if not on_disk(location).is_absolute():
+        # Older releases logged relative paths, which may resolve to another installation's backups.
         hint = f"if it is this installation's, run: tondo backup {shlex.quote(str(folder))}"
-        yield {"backup": place, "rows": None, "left": f"recorded by a relative path; {hint}"}
+        yield {"backup": location, "rows": None, "left": f"recorded by a relative path; {hint}"}
         return
     with alone(folder):
         for backup in backups_in(folder):
@@ -99,7 +99,7 @@ def _on_storage(
         yield {"backup": url, "rows": None, "left": _AWAY}
         return
 
-    def rewritten(name: str) -> BackupCleanup:
+    def rewrite(name: str) -> BackupCleanup:
         with fetched(platform, f"{url}/{name}", report) as backup:
             proof, new = _cleaned(backup, backup.parent, erase, report)
             if new is not None:
@@ -107,7 +107,7 @@ def _on_storage(
         return proof
 
     for name in names:
-        yield _tried(f"{url}/{name}", partial(rewritten, name))
+        yield _tried(f"{url}/{name}", partial(rewrite, name))
     remove_unneeded(storage)
 
 
@@ -115,18 +115,18 @@ def _tried(backup: str, rewrite: Callable[[], BackupCleanup]) -> ErasedBackup:
     try:
         return {"backup": backup, **rewrite()}
     except (TondoError, OSError) as error:
-        why = error.what if isinstance(error, TondoError) else str(error)
-        return {"backup": backup, "rows": None, "left": f"{why}: remove it"}
+        reason = error.what if isinstance(error, TondoError) else str(error)
+        return {"backup": backup, "rows": None, "left": f"{reason}: remove it"}
 
 
 def _rewritten(backup: Path, erase: Erase, report: Advance) -> BackupCleanup:
-    """Replaces a backup if it has anything of the entity."""
-    with TemporaryDirectory(dir=backup.parent, prefix=LEFT) as place:
-        proof, part = _cleaned(backup, Path(place), erase, report)
-        if part is not None:
-            # Whenever this ends, the folder has a complete backup: leftovers are deleted next time.
-            new = part.rename(backup.with_name(part.name))
-            backup.rename(Path(place, "old"))
+    """Rewrites a backup if it contains any of the entity's data."""
+    with TemporaryDirectory(dir=backup.parent, prefix=LEFT) as scratch:
+        proof, clean_copy = _cleaned(backup, Path(scratch), erase, report)
+        if clean_copy is not None:
+            # A crash at any point leaves a complete backup. The next run deletes leftovers.
+            new = clean_copy.rename(backup.with_name(clean_copy.name))
+            backup.rename(Path(scratch, "old"))
             new.rename(backup)
     return proof
 
@@ -134,17 +134,20 @@ def _rewritten(backup: Path, erase: Erase, report: Advance) -> BackupCleanup:
 def _cleaned(
     backup: Path, scratch: Path, erase: Erase, report: Advance
 ) -> tuple[BackupCleanup, Path | None]:
-    """What was erased, and a new backup without it in ``scratch``; None if there was nothing."""
-    home, part = scratch / "former", scratch / f"{backup.name}-erased"
+    """Writes a copy of a backup without the entity to ``scratch``.
+
+    Returns the result and the copy's path, which is None if there was nothing to erase.
+    """
+    home, clean_copy = scratch / "former", scratch / f"{backup.name}-erased"
     home.mkdir()
     copy_checked(backup, home, report)
-    opened = platform_at(home)
-    proof = erase(opened)
+    platform = platform_at(home)
+    proof = erase(platform)
     rows, left = proof["rows"], "; ".join(proof["left"])
     if not rows:
         return {"rows": rows, "left": left, "digest": content_digest(backup)}, None
-    (part / HOME).mkdir(parents=True)
-    copier = Copier(home, part / HOME, None, {})
-    copy_home(opened, copier, report)
-    write_record(part, read_record(backup), copier.copied)
-    return {"rows": rows, "left": left, "digest": content_digest(part)}, part
+    (clean_copy / HOME).mkdir(parents=True)
+    copier = Copier(home, clean_copy / HOME, None, {})
+    copy_home(platform, copier, report)
+    write_record(clean_copy, read_record(backup), copier.copied)
+    return {"rows": rows, "left": left, "digest": content_digest(clean_copy)}, clean_copy

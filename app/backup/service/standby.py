@@ -1,8 +1,8 @@
-"""A copy of the home on the object storage, with which another machine goes on if this one is lost.
+"""A standby copy of the home in object storage, for failover to another machine.
 
-If servers keep tables, models, resources, features and events, little is left in the home, but
-the platform needs it: keys, runs, training sets, the ledger of the GenAI Gateway. The copy has the
-form of a stored backup and is replaced when something has changed.
+Even when external servers store the tables, models, resources, features and events, the home holds
+essential data: keys, runs, training sets and the gateway's ledger. The copy uses the backup format
+and is replaced after every change.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ Stamp = tuple[tuple[int, int], ...]
 
 
 def is_kept(settings: Settings) -> bool:
-    """Whether an installation has such a copy: if servers keep everything else."""
+    """Checks whether a standby copy is maintained, which requires all stores to be external."""
     return bool(settings.storage.url) and not lacking_for_nodes(settings)
 
 
 class Standby:
-    """Keeps the copy of a home up to date; one process at a time may do so."""
+    """Keeps a home's standby copy up to date. Only one process may use it at a time."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -57,22 +57,22 @@ class Standby:
         self._copied: dict[str, Copied] = {}
 
     def update(self) -> None:
-        """Stores what has changed since the last call."""
+        """Uploads the files that changed since the last call."""
         stamps = dict(self._found())
         if stamps == self._stamps:
             return
-        kept = {p: c for p, c in self._copied.items() if self._stamps[p] == stamps.get(p)}
+        files = {p: c for p, c in self._copied.items() if self._stamps[p] == stamps.get(p)}
         stored = self._storage.at(FILES).sizes()
         with tempfile.TemporaryDirectory(prefix="tondo-standby-") as scratch:
-            for path in stamps.keys() - kept.keys():
+            for path in stamps.keys() - files.keys():
                 with suppress(FileNotFoundError):  # it was removed a moment ago
-                    kept[path] = self._copy(path, stored, Path(scratch) / "file")
+                    files[path] = self._copy(path, stored, Path(scratch) / "file")
             now = self._platform.clock.now()
-            write_record(Path(scratch), Record(written(now), ()), kept)
+            write_record(Path(scratch), Record(written(now), ()), files)
             store_record(self._storage, stamp(now), Path(scratch))
         remove_old(self._storage, keep=1)
-        self._copied = kept
-        self._stamps = {path: stamps[path] for path in kept}
+        self._copied = files
+        self._stamps = {path: stamps[path] for path in files}
 
     def _found(self) -> Iterator[tuple[str, Stamp]]:
         root = self._platform.home.root
@@ -90,10 +90,10 @@ class Standby:
 
 
 def at_home(home: str) -> Platform:
-    """The installation for a process that needs all of its home.
+    """Opens the platform for a process that needs the complete home.
 
-    Ray starts such processes on the machine of its head. If that is a new one, the first of them
-    fetches what the lost one had.
+    Ray starts these processes on the head node. After a failover, the first one downloads the
+    standby copy.
     """
     log_as_json(logging.getLogger("tondo"))
     platform = platform_at(Path(home))
@@ -103,9 +103,9 @@ def at_home(home: str) -> Platform:
 
 
 def take_over(home: Home, settings: Settings) -> str:
-    """Makes this disk that of the home, with what a lost one had.
+    """Makes this machine the primary by downloading the standby copy of the home.
 
-    Returns the time of the copy (RFC 3339); nothing if there is none, or nothing to do.
+    Returns the copy's timestamp, or an empty string if there is no copy or none is needed.
     """
     with moving(home):
         if home.keys.exists() and not home.copied.exists():
@@ -113,7 +113,7 @@ def take_over(home: Home, settings: Settings) -> str:
         at = _fetch(home, settings)
         home.copied.unlink(missing_ok=True)
     if at:
-        _log.warning("this machine goes on with the home as another one had it at %s", at)
+        _log.warning("restored the home on this machine from the standby copy taken at %s", at)
     return at
 
 
@@ -138,7 +138,7 @@ def _place(settings: Settings) -> Storage:
 
 
 def _stamp(file: Path) -> Stamp:
-    """What changes with a file; of a database, also its log."""
+    """Returns the modification time and size of a file and of its write-ahead log, if any."""
     log = file.with_name(f"{file.name}-wal")
     stats = [file.stat(), *([log.stat()] if log.exists() else [])]
     return tuple((stat.st_mtime_ns, stat.st_size) for stat in stats)

@@ -1,6 +1,6 @@
-"""Backups on an object storage: each file once under its digest, and a record for each backup.
+"""Backups in object storage: content-addressed files, plus one manifest per backup.
 
-The record is written last, so that a backup is there as a whole or not at all.
+The manifest is written last, which makes a backup atomic.
 """
 
 from __future__ import annotations
@@ -23,20 +23,21 @@ FILES = "files"
 _DISK = "file://"
 
 
-def is_stored(place: str) -> bool:
-    """Whether a place is the address of a folder on an object storage, and not on a disk."""
-    return "://" in place and not place.startswith(_DISK)
+def is_stored(location: str) -> bool:
+    """Checks whether a location is an object storage URL rather than a local path."""
+    return "://" in location and not location.startswith(_DISK)
 
 
-def on_disk(place: str) -> Path:
-    """The path of a folder that is not on an object storage."""
-    return Path(place.removeprefix(_DISK))
+def on_disk(location: str) -> Path:
+    """Converts a local path or ``file://`` URL to a Path."""
+    return Path(location.removeprefix(_DISK))
 
 
 def back_up_to(platform: Platform, url: str, keep: int | None, report: Advance) -> Backup:
-    """Makes a backup in a folder on a storage; see ``back_up``.
+    """Creates a backup in object storage; see ``back_up``.
 
-    For a moment this needs room for a copy beside the home. No other platform may use the folder.
+    Needs disk space for a temporary copy next to the home. The folder must not be shared with
+    another installation.
     """
     existing_home(platform)
     lock = WriterLock(platform.home.run / "backup.lock", "tondo backup")
@@ -54,7 +55,7 @@ def back_up_to(platform: Platform, url: str, keep: int | None, report: Advance) 
 
 @contextmanager
 def fetched(platform: Platform, url: str, report: Advance) -> Iterator[Path]:
-    """A stored backup, or the latest one in a folder of them, as a folder beside the home.
+    """Downloads a backup, or the latest backup under a URL, to a temporary folder.
 
     Raises NotFound if there is none.
     """
@@ -65,7 +66,7 @@ def fetched(platform: Platform, url: str, report: Advance) -> Iterator[Path]:
         for part in (DIGESTS, RECORD):
             content = root.read(f"{name}/{part}")
             if content is None:
-                raise DamagedData(f"the backup lacks {part}", "Use another backup.")
+                raise DamagedData(f"the backup is missing {part}", "Use another backup.")
             (folder / part).write_bytes(content)
         digests = read_digests(folder)
         for number, (path, digest) in enumerate(digests.items()):
@@ -78,7 +79,7 @@ def fetched(platform: Platform, url: str, report: Advance) -> Iterator[Path]:
 
 @contextmanager
 def _beside_home(platform: Platform, name: str) -> Iterator[Path]:
-    """An empty folder for this user alone; one that a killed process has left is removed first."""
+    """Yields an empty, private folder next to the home, and deletes it afterwards."""
     home = platform.home.root.absolute()
     folder = home.with_name(f".{home.name}.{name}")
     shutil.rmtree(folder, ignore_errors=True)
@@ -90,7 +91,7 @@ def _beside_home(platform: Platform, name: str) -> Iterator[Path]:
 
 
 def _upload(storage: Storage, folder: Path, report: Advance) -> int:
-    """Stores the files that the storage lacks, then the record; returns the bytes of the files."""
+    """Uploads the missing files, then the manifest. Returns the number of new bytes."""
     sizes = storage.at(FILES).sizes()  # a killed upload leaves an empty file on Azure
     digests, new_bytes = read_digests(folder), 0
     for number, (path, digest) in enumerate(digests.items()):
@@ -106,13 +107,13 @@ def _upload(storage: Storage, folder: Path, report: Advance) -> int:
 
 
 def store_record(storage: Storage, name: str, folder: Path) -> None:
-    """Stores the digests and the record of a backup, with which it is there."""
+    """Uploads a backup's digests and manifest, which commits the backup."""
     for part in (DIGESTS, RECORD):
         storage.write(f"{name}/{part}", (folder / part).read_bytes())
 
 
 def replace_stored(storage: Storage, name: str, folder: Path, report: Advance) -> None:
-    """Replaces a stored backup by the one in a folder, of which there is always a whole copy."""
+    """Replaces a remote backup with a local one. A complete copy exists at every step."""
     _upload(storage, folder, report)
     _remove(storage, name)
     store_record(storage, name, folder)
@@ -125,7 +126,7 @@ def _remove(storage: Storage, name: str) -> None:
 
 
 def remove_old(storage: Storage, keep: int) -> None:
-    """Removes all but the latest backups, and then the files that only those had."""
+    """Deletes all but the latest ``keep`` backups, then any unreferenced files."""
     if all(storage.read(f"{name}/{DIGESTS}") for name in backups_on(storage)[-keep:]):
         for name in backups_on(storage)[:-keep]:
             _remove(storage, name)
@@ -133,7 +134,7 @@ def remove_old(storage: Storage, keep: int) -> None:
 
 
 def remove_unneeded(storage: Storage) -> None:
-    """Removes the files that no backup has, unless the files of one of them are unknown."""
+    """Deletes unreferenced files. Does nothing if a backup's file list is missing."""
     listings = [storage.read(f"{name}/{DIGESTS}") for name in backups_on(storage)]
     if not all(listings):
         return
@@ -144,14 +145,14 @@ def remove_unneeded(storage: Storage) -> None:
 
 
 def _located(url: str) -> tuple[Storage, str]:
-    """The folder of a backup's folder, and its name."""
+    """Resolves a URL to a backup's parent folder and name."""
     parent, _, name = url.rpartition("/")
     root = open_storage(url)
     if root.read(RECORD):
         return open_storage(parent), name
     names = backups_on(root)
     if not names:
-        raise NotFound(f"there is no backup in {url}", f"Make one: tondo backup {url}")
+        raise NotFound(f"no backup found in {url}", f"Create one: tondo backup {url}")
     return root, names[-1]
 
 

@@ -17,42 +17,41 @@ from tondo.features.system.progress import Advance
 
 
 def transfer(platform: Platform, report: Advance, *, back: bool) -> Path | None:
-    """Copies everything that servers can keep to those in the settings, or ``back`` to the home.
+    """Copies tables, models and resources to the configured servers, or ``back`` to the home.
 
-    It can be repeated after an interruption. Returns the folder to which it has moved the files
-    that servers have replaced. Raises Conflict while the platform runs, and if the target has
-    other data.
+    Safe to rerun after an interruption. Returns the folder that the old local files were moved to.
+    Raises Conflict if the platform is running or the target already has other data.
     """
     settings = platform.settings
     if not settings.state.url:
         raise BadInput("state.url and storage.url are not set", "Set both to the new servers.")
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
-    alone = settings.model_copy(
+    local_settings = settings.model_copy(
         update={name: getattr(settings, name).model_copy(update={"url": ""}) for name in _SERVERS}
     )
-    files = replace(platform, settings=alone)
+    local_platform = replace(platform, settings=local_settings)
     if back:
-        _copy(platform, files, report)
+        _copy(platform, local_platform, report)
         return None
-    _copy(files, platform, report)
-    return _put_aside(files.home, files.clock)
+    _copy(local_platform, platform, report)
+    return _put_aside(local_platform.home, local_platform.clock)
 
 
 _SERVERS = ("state", "storage")
 
 
 def _copy(source: Platform, target: Platform, report: Advance) -> None:
-    place = source.home.catalog
-    former, new = source.database(place), target.database(place)
-    if not former.exists():
-        raise NotFound(f"there are no resources in {former}", "Check the settings.")
-    if new.exists():
-        raise Conflict(f"there are resources in {new} already", "Use an empty database.")
-    with on_record(source, PLATFORM, "state", "transfer", f"to {new}"):
+    path = source.home.catalog
+    source_db, target_db = source.database(path), target.database(path)
+    if not source_db.exists():
+        raise NotFound(f"no resources found in {source_db}", "Check the settings.")
+    if target_db.exists():
+        raise Conflict(f"{target_db} already contains resources", "Use an empty database.")
+    with on_record(source, PLATFORM, "state", "transfer", f"to {target_db}"):
         _copy_data(source, target, report)
         # This comes last: without resources, the target still looks empty.
-        copy_catalog(former, new, source.clock)
+        copy_catalog(source_db, target_db, source.clock)
 
 
 def _copy_data(source: Platform, target: Platform, report: Advance) -> None:
@@ -62,20 +61,20 @@ def _copy_data(source: Platform, target: Platform, report: Advance) -> None:
         artifacts.put(source.artifacts().path(digest))
     if source.has_lake:
         copy_tables(source, target, lambda name: report(name, 0, 0))
-    for each in source.library().sources():
-        for partition in range(each.partitions if each.stream else 0):
-            named = str(each.stream), partition
-            target.snapshots(*named).take_over(source.snapshots(*named))
+    for definition in source.library().sources():
+        for partition in range(definition.partitions if definition.stream else 0):
+            partition_key = str(definition.stream), partition
+            target.snapshots(*partition_key).take_over(source.snapshots(*partition_key))
     report("registry", 0, 0)
     source.copy_gallery(target)
 
 
 def _put_aside(home: Home, clock: Clock) -> Path:
     """Moves the files that are no longer used, so that no command reads them by mistake."""
-    aside = home.root / f"before-{stamp(clock.now())}"
+    archive = home.root / f"before-{stamp(clock.now())}"
     for path in (home.artifacts, home.lake, home.gallery.parent, home.catalog):
         with suppress(FileNotFoundError):
-            place = aside / path.relative_to(home.root)
-            place.parent.mkdir(parents=True, exist_ok=True)
-            path.rename(place)
-    return aside
+            destination = archive / path.relative_to(home.root)
+            destination.parent.mkdir(parents=True, exist_ok=True)
+            path.rename(destination)
+    return archive

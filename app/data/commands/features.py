@@ -62,7 +62,7 @@ def ingest(
     Reads Parquet, Arrow, CSV, JSON and workbooks. `tondo features preview` shows how a file would
     be read.
     """
-    done = here().ingest(
+    result = here().ingest(
         source,
         files,
         stream=stream,
@@ -71,11 +71,11 @@ def ingest(
         project=project,
         **written,
     )
-    for text in (*left_out_remarks(done["leftOut"]), *done["remarks"]):
+    for text in (*left_out_remarks(result["leftOut"]), *result["remarks"]):
         note(text)
-    for view in done.get("toMaterialize", ()):
+    for view in result.get("toMaterialize", ()):
         note(f"{view} does not have these rows online yet: tondo features materialize {view}")
-    show_one(done, output, lambda: _ingest_text(done))
+    show_one(result, output, lambda: _ingest_text(result))
     show_next()
 
 
@@ -92,21 +92,21 @@ def materialize(
     This creates a new online version. Earlier definitions of the view that deployed models were
     trained on are loaded too; view@fingerprint loads one definition only.
     """
-    done = here().materialize(view, until)
-    for remark in done.get("remarks", ()):
+    result = here().materialize(view, until)
+    for remark in result.get("remarks", ()):
         note(remark)
-    for each in (done, *done.get("kept", ())):
-        if "earlierThan" in each:
+    for version in (result, *result.get("kept", ())):
+        if "earlierThan" in version:
             note(
-                f"{each['view']} is now served as of an earlier time than in version "
-                f"{each['earlierThan']}: leave out --until to include everything"
+                f"{version['view']} is now served as of an earlier time than in version "
+                f"{version['earlierThan']}: omit --until to include everything"
             )
-        if "leftOut" in each:
+        if "leftOut" in version:
             note(
-                f"{each['view']} is online without {each['leftOut']:,} rows from files that became "
-                "available after the cut: the next materialization includes them"
+                f"{version['view']} is online without {version['leftOut']:,} rows from files "
+                "that became available after the cutoff: the next materialization includes them"
             )
-    show_one(done, output, lambda: _materialize_text(done))
+    show_one(result, output, lambda: _materialize_text(result))
     show_next()
 
 
@@ -117,9 +117,9 @@ def snapshot(output: OutputOption = Output.table) -> None:
     Predictions fall back on them while the online store is down. A running platform does this once
     a day.
     """
-    done = here().snapshot()
-    rows = [f"{each['view']}: {each['keys']:,} entities" for each in done]
-    show_one(done, output, lambda: "\n".join(rows) or "no tier 1 model is deployed")
+    result = here().snapshot()
+    rows = [f"{each['view']}: {each['keys']:,} entities" for each in result]
+    show_one(result, output, lambda: "\n".join(rows) or "no tier 1 model is deployed")
 
 
 @app.command()
@@ -153,9 +153,9 @@ def check(
     output: OutputOption = Output.table,
 ) -> None:
     """Compare served feature values with offline recomputation."""
-    done = here().check(service)
-    show_one(done, output, lambda: as_yaml(done))
-    if done["mismatches"]:
+    result = here().check(service)
+    show_one(result, output, lambda: as_yaml(result))
+    if result["mismatches"]:
         raise typer.Exit(1)
 
 
@@ -167,29 +167,32 @@ def _values_text(data: OnlineValues) -> str:
     return "\n".join(aligned([["FEATURE", "VALUE", "STATE"], *cells]))
 
 
-def _ingest_text(done: IngestResult) -> str:
-    if done["nothingToDo"]:
-        return f"nothing to do: {done['table']} has these files already (--again forces them)"
-    rules = done.get("brokenRules", {})
-    lost = {
-        "from the future": done["refused"] - sum(rules.values()),
+def _ingest_text(result: IngestResult) -> str:
+    if result["nothingToDo"]:
+        return f"nothing to do: {result['table']} has these files already (--again forces them)"
+    rules = result.get("brokenRules", {})
+    rejections = {
+        "from the future": result["refused"] - sum(rules.values()),
         **{f"against the rule {name!r}": count for name, count in rules.items()},
-        "malformed": done["malformed"],
-        "too late": done.get("late", 0),
-        "in conflict with stored rows": done.get("conflicting", 0),
+        "malformed": result["malformed"],
+        "too late": result.get("late", 0),
+        "in conflict with stored rows": result.get("conflicting", 0),
     }
-    bad = [f"{count} {why}" for why, count in lost.items() if count > 0]
-    rejected = f" ({', '.join(bad)}: in its dead-letter table)" if bad else ""
-    instead = f", replacing {done['replaced']:,}" if done.get("replaced") else ""
-    known = f"; {done['known']:,} more were already loaded" if done.get("known") else ""
-    known += f"; {done['duplicates']:,} more had a known id" if done.get("duplicates") else ""
-    if skipped := done.get("skipped"):
-        known += f"; skipped {counted(len(skipped), 'file')} with known content"
-    return f"{counted(done['rows'], 'row')} into {done['table']}{instead}{rejected}{known}"
+    reasons = [f"{count} {reason}" for reason, count in rejections.items() if count > 0]
+    rejected = f" ({', '.join(reasons)}: in its dead-letter table)" if reasons else ""
+    replaced_note = f", replacing {result['replaced']:,}" if result.get("replaced") else ""
+    skipped_note = f"; {result['known']:,} more were already loaded" if result.get("known") else ""
+    skipped_note += (
+        f"; {result['duplicates']:,} more had a known id" if result.get("duplicates") else ""
+    )
+    if skipped := result.get("skipped"):
+        skipped_note += f"; skipped {counted(len(skipped), 'file')} with known content"
+    rows = counted(result["rows"], "row")
+    return f"{rows} into {result['table']}{replaced_note}{rejected}{skipped_note}"
 
 
-def _materialize_text(done: MaterializeResult) -> str:
+def _materialize_text(result: MaterializeResult) -> str:
     return "\n".join(
-        f"{each['view']} is online as version {each['version']}: {each['keys']:,} entities"
-        for each in (done, *done.get("kept", ()))
+        f"{version['view']} is online as version {version['version']}: {version['keys']:,} entities"
+        for version in (result, *result.get("kept", ()))
     )

@@ -56,7 +56,7 @@ def history(
 
 @app.command()
 def publish(output: OutputOption = Output.table) -> None:
-    """List the tables in your company's catalog, where Spark, Trino and others find them.
+    """Publish the tables to your company's catalog, for Spark, Trino and other engines.
 
     A running platform updates them there every minute (setting lake.catalog).
     """
@@ -90,7 +90,7 @@ def maintain(
     Tags the last snapshot of each day, and deletes rows that are older than the source's keep=. A
     running platform does this automatically (setting lake.maintain_s).
     """
-    done = here().maintain(table, dry_run=dry_run, project=project)
+    results = here().maintain(table, dry_run=dry_run, project=project)
     columns: Columns[MaintainedTable] = {
         "TABLE": lambda row: row["table"],
         "ROWS REMOVED": lambda row: row.get("rows"),
@@ -100,4 +100,4 @@ def maintain(
         "BYTES FREED": lambda row: row.get("bytes"),
         "POSTPONED": lambda row: row.get("busy") or "-",
     }
-    show_list(done, columns, output, none="The lake is empty.")
+    show_list(results, columns, output, none="The lake is empty.")

@@ -19,14 +19,14 @@ _LONGEST = 24
 
 
 def register(features: typer.Typer) -> None:
-    """Adds ``preview`` to the commands of the feature store."""
+    """Adds the ``preview`` command to ``tondo features``."""
     features.command()(reads_files(preview))
 
 
 def preview(
     file: Annotated[Path, typer.Argument(help="A file, or a folder of files.")],
     source: Annotated[
-        str | None, typer.Option(metavar="SOURCE", help="Read it for the schema of this source.")
+        str | None, typer.Option(metavar="SOURCE", help="Parse the file with this source's schema.")
     ] = None,
     rows: Annotated[int, typer.Option(min=1, max=100, help="Show this many rows.")] = 3,
     project: ProjectOption = None,
@@ -35,7 +35,7 @@ def preview(
 ) -> None:
     """Show how a file would be read.
 
-    Lists the columns with their types and first values, and explains what is unclear. Without
+    Lists the columns with their types and first values, and explains any ambiguities. Without
     --source, it suggests a schema and rules for the rows.
     """
     data = here().preview(file, source, limit=rows, project=project, **written)
@@ -43,11 +43,11 @@ def preview(
         show_one(data, output, str)
         return
     say(f"{data['file']}: {data['form']}\n")
-    shown = min(rows, max((len(column["values"]) for column in data["columns"]), default=0))
+    row_count = min(rows, max((len(column["values"]) for column in data["columns"]), default=0))
     columns: Columns[PreviewedColumn] = {
         "COLUMN": lambda column: column["name"],
         "TYPE": lambda column: column["type"] or "?",
-        **{f"ROW {row + 1}": partial(_value, row) for row in range(shown)},
+        **{f"ROW {row + 1}": partial(_value, row) for row in range(row_count)},
     }
     show_list(data["columns"], columns, output, none="The file has no columns.")
     for column in data["columns"]:

@@ -54,10 +54,10 @@ _joins_rows = takes(
             bool | None,
             typer.Option("--inclusive", help="Include events at exactly a row's time."),
         ],
-        "since": _text("Instead of a spine: rows from this time on …", "TIME", "--from"),
-        "until": _text("… and before this time.", "TIME"),
+        "since": _text("Without a spine, generate rows starting at this time.", "TIME", "--from"),
+        "until": _text("Without a spine, generate rows up to this time.", "TIME"),
         "every": _text(
-            "A row for every entity known at each step (1d, 6h). Without it: one row at --until "
+            "Generate a row per entity at this interval (1d, 6h). Default: one row at --until "
             "for each entity seen since --from.",
             "STEP",
         ),
@@ -65,24 +65,24 @@ _joins_rows = takes(
         "within": _text("How long after a row its label may become known. Default: 7d.", "TIME"),
         "label_on": _text("Columns that match labels to rows. Default: the keys.", "COLUMN,…"),
         "label_id": _text(
-            "… or the column that identifies a request; its newest label counts.", "COLUMN"
+            "Match labels by this request id column, and use the newest label.", "COLUMN"
         ),
         "unlabelled": Annotated[
             Unlabelled | None,
-            typer.Option(help="Keep rows without a label, with null, or drop them. Default: null."),
+            typer.Option(help="Give unlabeled rows a null label, or drop them. Default: null."),
         ],
         "project": ProjectOption,
     },
 )
-"""Adds the options that say which rows to join, and with which label."""
+"""Adds the options that select the rows and the label to join."""
 AsOfOption = Annotated[
     str | None,
-    typer.Option(metavar="TIME", help="Read the lake as of this time; a day means its end."),
+    typer.Option(metavar="TIME", help="Read the lake as of this time; a date means end of day."),
 ]
 
 
 def register(features: typer.Typer) -> None:
-    """Adds ``join`` to the commands of the feature store."""
+    """Adds the ``join`` command to ``tondo features``."""
     features.command()(reads_files(_joins_rows(join)))
 
 
@@ -95,10 +95,12 @@ def join(
     written: Any = None,
 ) -> None:
     """Join rows with the features as of each row's time."""
-    done = here().write_join(rows.pop("spine", None), features, out, as_of=as_of, **rows, **written)
-    for text in done["remarks"]:
+    result = here().write_join(
+        rows.pop("spine", None), features, out, as_of=as_of, **rows, **written
+    )
+    for text in result["remarks"]:
         note(text)
-    show_one(done, output, lambda: _join_text(done))
+    show_one(result, output, lambda: _join_text(result))
 
 
 @sets.command()
@@ -109,12 +111,12 @@ def create(
     split: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="NAME=FROM..UNTIL", help="A split by time; either end may be left out."
+            metavar="NAME=FROM..UNTIL", help="A split by time; either end may be omitted."
         ),
     ] = None,
     share: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME=PERCENT", help="A split with this share of all entities."),
+        typer.Option(metavar="NAME=PERCENT", help="A split with this percentage of entities."),
     ] = None,
     output: OutputOption = Output.table,
     rows: Any = None,
@@ -122,15 +124,15 @@ def create(
 ) -> None:
     """Create a training set that can be rebuilt.
 
-    Joins rows as `tondo features join` does, and stores the result with its record.
+    Joins rows as `tondo features join` does, and stores the result with its metadata.
     """
     periods = {name: _period(name, text) for name, text in pairs(split or [], "--split").items()}
     shares = {name: _percent(name, text) for name, text in pairs(share or [], "--share").items()}
-    about = {"splits": periods, "shares": shares, **rows, **written}
-    done = here().make_set(about.pop("spine", None), features, **about)
-    for text in done["remarks"]:
+    options = {"splits": periods, "shares": shares, **rows, **written}
+    result = here().make_set(options.pop("spine", None), features, **options)
+    for text in result["remarks"]:
         note(text)
-    show_one(done, output, lambda: f"training set {done['id']}: {done['rows']:,} rows")
+    show_one(result, output, lambda: f"training set {result['id']}: {result['rows']:,} rows")
 
 
 @sets.command("list")
@@ -147,7 +149,7 @@ def list_sets(output: OutputOption = Output.table) -> None:
     show_list(here().sets(), columns, output, none="There are no training sets yet.")
 
 
-IdArgument = Annotated[str, typer.Argument(help="The training set's id, or its first characters.")]
+IdArgument = Annotated[str, typer.Argument(help="The training set's id, or a unique prefix.")]
 
 
 @sets.command()
@@ -167,19 +169,19 @@ def rebuild(
 ) -> None:
     """Rebuild a training set and compare it with the original.
 
-    The answer is bit-equal, erased, gone or different.
+    The result is bit-equal, erased, gone or different.
     """
-    done = here().rebuild_set(id, out or "")
-    show_one(done, output, lambda: f"{done['answer']}: {done['why']}")
-    if done["answer"] != "bit-equal":
+    result = here().rebuild_set(id, out or "")
+    show_one(result, output, lambda: f"{result['answer']}: {result['why']}")
+    if result["answer"] != "bit-equal":
         raise typer.Exit(1)
 
 
 def _period(name: str, text: str) -> tuple[str | None, str | None]:
     start, dots, end = text.partition("..")
     if not dots:
-        what = f"--split {name}={text} is not a period"
-        raise Usage(what, "Write for example --split train=..2013-10-01T00:00Z.")
+        message = f"--split {name}={text} is not a period"
+        raise Usage(message, "For example: --split train=..2013-10-01T00:00Z.")
     return start or None, end or None
 
 
@@ -187,11 +189,11 @@ def _percent(name: str, text: str) -> float:
     try:
         return float(text)
     except ValueError:
-        what = f"--share {name}={text} is not a percentage"
-        raise Usage(what, "Write for example --share train=80.") from None
+        message = f"--share {name}={text} is not a percentage"
+        raise Usage(message, "For example: --share train=80.") from None
 
 
-def _join_text(done: JoinSummary) -> str:
-    then = f", as of {done['asOf']}" if done["asOf"] else ""
-    rows, features = counted(done["rows"], "row"), counted(done["features"], "feature")
-    return f"{rows} with {features} into {done['out']}{then}"
+def _join_text(result: JoinSummary) -> str:
+    as_of = f", as of {result['asOf']}" if result["asOf"] else ""
+    rows, features = counted(result["rows"], "row"), counted(result["features"], "feature")
+    return f"{rows} with {features} into {result['out']}{as_of}"

@@ -35,35 +35,35 @@ def stats(
     output: OutputOption = Output.table,
 ) -> None:
     """Compute and store statistics of a view's features."""
-    done = here().stats(view, since=since, until=until, rows=rows)
-    show_one(done, output, lambda: statistics_text(done))
+    result = here().stats(view, since=since, until=until, rows=rows)
+    show_one(result, output, lambda: statistics_text(result))
 
 
 def statistics_text(statistics: ComputedStatistics | LatestStatistics) -> str:
-    """A title line, then a table with numbers and a histogram for each feature."""
+    """Formats statistics as a title and a table with one histogram per feature."""
     span = " to ".join(dict.fromkeys([brief(statistics["start"]), brief(statistics["until"])]))
     title = f"{counted(statistics['rows'], 'event')} of {statistics['table']}"
     title += f", {span}" if statistics["rows"] else ""
-    old = "" if statistics.get("current", True) else "; the view's meaning has changed since"
+    old = "" if statistics.get("current", True) else "; the view's definition has changed since"
     title = f"{title}; computed {brief(statistics['at'])}{old}"
     return "\n".join([title, *aligned([_HEADER, *map(_cells, statistics["features"])])])
 
 
 def _cells(feature: FeatureValueStatistics) -> list[str]:
     distinct = "-" if feature["distinct"] is None else f"{feature['distinct']:,}"
-    middle = (feature["quantiles"] or {}).get("0.5")
-    numbers = (feature["minimum"], middle, feature["mean"], feature["maximum"])
-    shown = [_number(number, feature["dtype"]) for number in numbers]
+    median = (feature["quantiles"] or {}).get("0.5")
+    numbers = (feature["minimum"], median, feature["mean"], feature["maximum"])
+    number_cells = [_number(number, feature["dtype"]) for number in numbers]
     missing = _share(feature["missing"], feature["rows"])
-    return [feature["feature"], feature["dtype"], missing, distinct, *shown, _plot(feature)]
+    return [feature["feature"], feature["dtype"], missing, distinct, *number_cells, _plot(feature)]
 
 
-def _share(part: int, whole: int) -> str:
-    """A percentage; 0% and 100% are shown only for exactly none and all."""
-    if part in (0, whole):
-        return f"{part / whole:.0%}" if whole else "-"
-    share = part / whole
-    return "<0.1%" if share < 0.001 else ">99.9%" if share > 0.999 else f"{share:.1%}"
+def _share(part: int, total: int) -> str:
+    """Formats a percentage, without ever rounding to 0% or 100%."""
+    if part in (0, total):
+        return f"{part / total:.0%}" if total else "-"
+    fraction = part / total
+    return "<0.1%" if fraction < 0.001 else ">99.9%" if fraction > 0.999 else f"{fraction:.1%}"
 
 
 def _number(number: float | None, dtype: str) -> str:
@@ -88,7 +88,7 @@ def _plot(feature: FeatureValueStatistics) -> str:
 
 
 def _value(value: str | bool) -> str:
-    """A frequent value in one line, cut if it is long."""
+    """Formats a value on one line, truncating it if needed."""
     text = " ".join(value.split()) if isinstance(value, str) else str(value).lower()
     return f"{text[:_LONGEST]}…" if len(text) > _LONGEST else text or '""'
 

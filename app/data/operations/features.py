@@ -21,7 +21,7 @@ from tondo.features.system.progress import Advance
 
 
 class Values(BaseModel):
-    """Whose online features to read; ``text`` converts keys and fields that are given as text."""
+    """A request for one entity's online features. ``text`` parses inputs from strings."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -34,7 +34,7 @@ class Values(BaseModel):
 
 
 class Sample(BaseModel):
-    """The events of a view to describe: a period, and how many of them at most."""
+    """The period and the maximum number of events to sample for a view's statistics."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -64,7 +64,7 @@ def compute_statistics(
 
 @operation("POST", "/snapshots", Role.OPERATOR)
 def take_snapshot(platform: Platform, advance: Advance) -> list[OutageSnapshot]:
-    """Saves the features of tier 1 models, for outages of the online store."""
+    """Saves the features of tier 1 models as a fallback for online store outages."""
     return outage_snapshots.take(platform, platform.library(), advance)
 
 
@@ -73,13 +73,13 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     """Reads the online features of one entity: ``values`` and their ``states``."""
     library = platform.library()
     with usage():
-        moment = optional_moment(request.at)
+        timestamp = optional_moment(request.at)
         plan = plan_for(platform, who, library, request.features)
-        read = request_row if request.text else given_row
-        row = read(plan, request.keys, request.request)
-    values = online.get_online(platform, plan, row, moment, request.explain)
+        parse_row = request_row if request.text else given_row
+        row = parse_row(plan, request.keys, request.request)
+    values = online.get_online(platform, plan, row, timestamp, request.explain)
     remarks = [
-        f"no key {name} is given: features that depend on it are absent"
+        f"key {name} is missing: features that depend on it are absent"
         for name in plan.key_columns.keys() - request.keys.keys()
     ]
     if "error" in values["states"].values():

@@ -36,15 +36,15 @@ _WITHIN = "7d"
 
 
 class Rows(BaseModel):
-    """What to join with features; the fields are the options of ``tondo features join``.
+    """The inputs of a join. The fields match the options of ``tondo features join``.
 
-    It needs ``rows``, or a period (``from``, ``until``) whose entities are the rows.
+    Requires either ``rows``, or a period (``from``, ``until``) to generate rows for.
     """
 
     model_config = ConfigDict(extra="forbid")
 
     features: Annotated[str, Field(description="A feature service, or `view:feature,view:*`.")]
-    rows: str | None = sent_file(None, description="The id of a file.")
+    rows: str | None = sent_file(None, description="The id of an uploaded file.")
     written: Written = Written()
     since: Annotated[str | None, Field(alias="from")] = None
     until: str | None = None
@@ -61,15 +61,16 @@ class Rows(BaseModel):
 
 
 class Join(Rows):
-    """Rows to join with features, and the type of the file that gets them."""
+    """A join request, with the format of the output file."""
 
     type: Type = "parquet"
 
 
 class NewSet(Rows):
-    """Rows to join into a training set.
+    """A request to create a training set.
 
-    ``splits`` has periods such as ``..2013-10-01Z`` by name, ``shares`` percentages of entities.
+    ``splits`` maps names to periods such as ``..2013-10-01Z``; ``shares`` maps names to percentages
+    of entities.
     """
 
     splits: dict[str, str] = {}
@@ -93,7 +94,7 @@ def create_set(
     """Joins rows into a stored training set, which can be rebuilt from its record."""
     with usage():
         if request.as_of is not None:
-            raise BadInput("a training set is made of the latest data", "Leave out as_of.")
+            raise BadInput("a training set always uses the latest data", "Remove as_of.")
         plan, rows = _joined(platform, who, request)
         splits = _splits(tuple(plan.key_columns), request)
     created = retrieval.create_set(platform, plan, rows, splits, advance)
@@ -131,13 +132,13 @@ def _label(
     platform: Platform, who: Identity, library: Library, plan: ServicePlan, request: Rows
 ) -> Label | None:
     if not request.label:
-        about = {
+        label_options = {
             "within": request.within,
             "label-on": request.label_on,
             "label-id": request.label_id,
             "unlabelled": request.unlabelled == "drop",
         }
-        for option in (name for name, is_given in about.items() if is_given):
+        for option in (name for name, is_set in label_options.items() if is_set):
             raise Usage(f"{option} needs a label", "Add --label SOURCE:COLUMN.")
         return None
     if request.label_id and request.label_on and request.label_id != request.label_on:
@@ -159,13 +160,15 @@ def _label(
 
 
 def _rows(request: Rows) -> Path | Dates:
-    """The file with the rows to join, or the dates at which all entities are."""
+    """Returns the spine file, or the dates at which to generate a row per entity."""
     if request.rows is not None:
         if request.since or request.until or request.every:
-            raise Usage("rows cannot be combined with from, until or every", "Leave out one side.")
+            raise Usage(
+                "rows cannot be combined with from, until or every", "Pass either rows or a period."
+            )
         return Path(request.rows)
     if request.since is None or request.until is None:
-        raise Usage("there are no rows to join", "Give a file of rows, or from and until.")
+        raise Usage("no rows to join", "Pass a file of rows, or both from and until.")
     step = None if request.every is None else read_duration(request.every)
     zone = request.written.format.zone
     dates = Dates(read_moment(request.since, zone), read_moment(request.until, zone), step)
@@ -178,11 +181,13 @@ def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
     for name, period in request.splits.items():
         start, dots, end = period.partition("..")
         if not dots:
-            what = f"the split {name}={period} is not a period"
-            raise Usage(what, "Write for example train=..2013-10-01T00:00Z.")
+            message = f"the split {name}={period} is not a period"
+            raise Usage(message, "For example: train=..2013-10-01T00:00Z.")
         periods[name] = (optional_moment(start), optional_moment(end))
-    if both := sorted(periods.keys() & request.shares.keys()):
-        raise Usage(f"the split {both[0]!r} has both a period and a share", "Remove one of them.")
+    if duplicates := sorted(periods.keys() & request.shares.keys()):
+        raise Usage(
+            f"the split {duplicates[0]!r} has both a period and a share", "Remove one of them."
+        )
     if not all(map(math.isfinite, request.shares.values())):
         raise Usage("a share is not a number", "Use percentages, such as fit=80.")
     if len(request.shares) > 1 and math.isclose(sum(request.shares.values()), 1):
@@ -194,11 +199,11 @@ def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
 
 @operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
 def list_sets(platform: Platform, who: Identity) -> list[TrainingSetRecord]:
-    """The training sets of the caller's projects, the newest first."""
+    """Lists the training sets in the caller's projects, newest first."""
     return [retrieval.set_data(each) for each in visible_sets(platform, who)]
 
 
 @operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
 def show_set(platform: Platform, who: Identity, id: str) -> TrainingSetRecord:
-    """What a training set was made from, and where it is; the first characters of its id do."""
+    """Returns a training set's inputs and location. Accepts an id or a unique prefix."""
     return retrieval.set_data(visible_set(platform, who, id))

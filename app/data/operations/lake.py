@@ -25,7 +25,7 @@ from tondo.features.system.progress import Advance
 
 
 class Maintenance(BaseModel):
-    """Which table to maintain, by default all."""
+    """A request to maintain one table, or all tables by default."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -43,7 +43,7 @@ def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
 
 @operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
 def table_history(platform: Platform, who: Identity, table: str) -> list[TableSnapshot]:
-    """The snapshots of a table, the newest first."""
+    """Lists a table's snapshots, newest first."""
     caller, table = of_caller(platform, who), table.replace(SLASH, "/")
     table = batch_table(platform, caller.project, table) or table
     if who.may(Role.VIEWER, EVERYWHERE):
@@ -66,6 +66,6 @@ def maintain(
 
 @operation("POST", "/tables/publication", Role.OPERATOR, noted="Table")
 def publish(platform: Platform, advance: Advance) -> list[PublishedTable]:
-    """Updates the tables in the company's catalog."""
+    """Publishes the lake's tables to the external catalog."""
     advance("publish", 0, 0)
     return PublishedTables(platform).update()

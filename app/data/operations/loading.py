@@ -23,11 +23,11 @@ from tondo.features.system.progress import Advance
 
 
 class Preview(BaseModel):
-    """A file to read, for a source or with a suggested schema."""
+    """A request to preview a file, using a source's schema or a suggested schema."""
 
     model_config = ConfigDict(extra="forbid")
 
-    rows: str = sent_file(description="The id of a file.")
+    rows: str = sent_file(description="The id of an uploaded file.")
     written: Written = Written()
     source: str | None = None
     limit: Annotated[int, Field(ge=1, le=100, description="How many rows to show.")] = 3
@@ -35,15 +35,15 @@ class Preview(BaseModel):
 
 
 class Ingest(BaseModel):
-    """Rows to load into the lake; ``replace`` is a range of event time whose rows they replace.
+    """A request to load files into the lake.
 
-    It can also be ``all``. ``sync`` says that they are all files of the source, which may have been
-    edited since they were loaded; it has their names, for hints.
+    ``replace`` is the event time range to overwrite, or ``all``. A non-empty ``sync`` marks the
+    files as the source's complete, possibly edited data, and lists their names for use in hints.
     """
 
     model_config = ConfigDict(extra="forbid")
 
-    rows: list[str] = sent_file(min_length=1, description="The ids of files.")
+    rows: list[str] = sent_file(min_length=1, description="The ids of uploaded files.")
     written: Written = Written()
     stream: bool = False
     again: bool = False
@@ -54,7 +54,7 @@ class Ingest(BaseModel):
 
 @operation("POST", "/previews", Role.VIEWER, Scope.CHOSEN, changes=False)
 def preview(platform: Platform, who: Identity, request: Preview, advance: Advance) -> FilePreview:
-    """Shows how a file would be read: columns, types, first values, and what is unclear."""
+    """Shows how a file would be parsed: columns, types, sample values and ambiguities."""
     advance("read", 0, 0)
     source = None
     if request.source is not None:
@@ -78,10 +78,10 @@ def ingest(
             span = read_span(str(request.replace))
         if request.sync and (span or request.stream or request.again):
             raise BadInput(
-                "sync decides how rows are loaded", "Leave out replace, stream and again."
+                "sync cannot be combined with replace, stream or again", "Pass only sync."
             )
         if span is not None and request.stream:
-            raise BadInput("a stream cannot replace rows", "Leave out stream or replace.")
+            raise BadInput("a stream cannot replace rows", "Remove either stream or replace.")
     return put_in(
         platform,
         library_for(platform, who, request.definitions),

@@ -31,7 +31,7 @@ SplitByTime.__doc__ = "The rows in the period ``[from, until)``; null leaves tha
 
 
 class TrainingSetRecord(TypedDict):
-    """What a training set was made from; ``data`` and ``spine`` are paths on the platform."""
+    """A training set's metadata. ``data`` and ``spine`` are paths on the platform."""
 
     id: str
     service: str
@@ -59,7 +59,7 @@ RebuildAnswer = Literal["bit-equal", "erased", "gone", "different"]
 
 
 class RebuiltTrainingSet(TypedDict):
-    """How a rebuilt set compares with the original; ``gone`` means a missing table or snapshot."""
+    """The result of a rebuild. ``gone`` means that a table or snapshot is missing."""
 
     id: str
     answer: RebuildAnswer

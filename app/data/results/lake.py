@@ -30,7 +30,7 @@ class TableSnapshot(TypedDict):
 
 
 class MaintainedTable(TypedDict):
-    """What maintenance did to a table; a dry run reports only ``tagged`` and ``snapshots``.
+    """A table's maintenance result. A dry run reports only ``tagged`` and ``snapshots``.
 
     ``rows``, ``snapshots``, ``files`` and ``bytes`` count what was removed. ``compacted`` files
     were merged ``into`` fewer. ``busy`` says why work was postponed, or is empty.

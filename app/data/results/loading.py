@@ -16,7 +16,7 @@ class PreviewedColumn(TypedDict):
 
 
 class FilePreview(TypedDict):
-    """How a file would be read; ``schema`` and ``expect`` are suggested code, or empty."""
+    """A preview of a parsed file. ``schema`` and ``expect`` are suggested code, or empty."""
 
     file: str
     form: str

@@ -24,7 +24,7 @@ class MaterializedVersion(TypedDict):
 
 
 class MaterializeResult(MaterializedVersion):
-    """A view's new online version; ``kept`` has those of earlier definitions still in use."""
+    """A view's new online version. ``kept`` lists versions of older definitions still in use."""
 
     kept: NotRequired[list[MaterializedVersion]]
 
@@ -38,7 +38,7 @@ class OutageSnapshot(TypedDict):
 
 
 class OfflineRead(TypedDict):
-    """The snapshot of each table that was read, for a time that is no longer online."""
+    """The table snapshots used to compute values that are too old for the online store."""
 
     snapshots: dict[str, int]
 

@@ -7,10 +7,11 @@ from typing_extensions import TypedDict
 
 
 class FeatureValueStatistics(TypedDict):
-    """The statistics of one feature; those that do not apply to its type are null.
+    """One feature's statistics. Fields that do not apply to its type are null.
 
-    Numbers and times (UTC µs) have a histogram of ``counts`` between ``edges``. Text and booleans
-    have their most ``frequent`` values with counts, lists and maps their fewest and most ``items``.
+    Numbers and times (UTC µs) have a histogram of ``counts`` between ``edges``. Strings and
+    booleans have their most ``frequent`` values with counts. For lists and maps, ``items`` is the
+    minimum and maximum length.
     """
 
     feature: str

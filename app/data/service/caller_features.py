@@ -1,4 +1,4 @@
-"""Resolves the definitions and features that a caller names, if they may read them."""
+"""Resolves a caller's references to definitions and features, and checks read access."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tondo.features.definitions.resolution import service_of
 
 
 def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Library:
-    """The applied definitions, or those of a project as if it were applied."""
+    """Returns a library of the request's definitions, or else of the applied definitions."""
     if not definitions:
         return platform.library()
     resources = wanted_resources(platform, who, definitions)
@@ -35,19 +35,19 @@ def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Li
 def plan_for(
     platform: Platform, who: Identity, library: Library, features: str, is_applied: bool = True
 ) -> ServicePlan:
-    """The plan of features. Those that the caller may not read do not exist for them."""
+    """Resolves features to a plan. Features the caller cannot read are reported as not found."""
     with hidden_as(who, "Features", features):
         refs = of_caller(platform, who).features_called(features)
         service = service_of(library, refs)
         if is_applied:
-            named = () if ":" in refs else (f"FeatureService/{refs}",)
+            services = () if ":" in refs else (f"FeatureService/{refs}",)
             with platform.catalog() as catalog:
-                check_readable(catalog, who, {*named, *needs_of(of_definition(service))})
+                check_readable(catalog, who, {*services, *needs_of(of_definition(service))})
         return resolve(library, service)
 
 
 def check_readable(catalog: Catalog, who: Identity, addresses: Iterable[str]) -> None:
-    """Raises NotFound if one of these resources is neither the caller's to see nor shared."""
+    """Raises NotFound unless the caller can read all of the resources."""
     reach = Reach(catalog.resources(*DEFINITIONS, "Project"))
     if not all(who.may(role, project) for role, project in reach.reading(addresses)):
-        raise NotFound("one of these is hidden")
+        raise NotFound("resource not found")

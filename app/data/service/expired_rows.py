@@ -1,4 +1,4 @@
-"""Remarks on features and labels that need rows which a source's ``keep=`` has deleted."""
+"""Warns about features and labels that depend on rows deleted by a source's ``keep=``."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def expired_join_remarks(
     snapshots: Mapping[str, int],
     labels: Source | None = None,
 ) -> Iterator[str]:
-    """Remarks on the rows of a join whose windows or labels reach into deleted history."""
+    """Yields warnings for joined rows whose windows or labels need deleted history."""
 
     def remarks(source: Source, cutoff: int, complete_from: Mapping[str, int]) -> Iterator[str]:
         counts = dict.fromkeys(complete_from, 0)
@@ -67,7 +67,7 @@ def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iter
 
 
 def _cutoff(lake: KeptLake, source: Source, snapshot: int | None) -> int | None:
-    """The event time before which rows had been deleted from a snapshot, by default the latest."""
+    """Returns the event time before which a snapshot (default: the latest) has expired rows."""
     if source.at is not None or snapshot == 0 or source.table not in lake.tables():
         return None
     if (mark := lake.summary(source.table, snapshot).get(EXPIRED)) is not None:

@@ -66,7 +66,7 @@ class _LoadOptions(TypedDict):
 
 
 def plan_of(platform: Platform, library: Library, refs: str) -> ServicePlan:
-    """The plan of a service or of ``view:feature,…``."""
+    """Resolves a service name or ``view:feature,…`` references to a plan."""
     return resolve(library, platform.features_called(refs))
 
 
@@ -85,10 +85,10 @@ def put_in(
 ) -> IngestResult:
     """Loads files into a source's table, directly or through its event log (``stream``).
 
-    With ``span``, they replace the table's rows in that range of event time. ``format`` says how
-    the files are written. ``toMaterialize`` names the online views that do not include the new rows
-    yet. With ``sync``, the names of the files, ``plan_sync`` decides how they are loaded. Raises
-    Conflict if it cannot, or if the project's quota has no room for them.
+    ``span`` is an event time range to overwrite, and ``format`` holds the parsing options. If
+    ``sync`` lists the file names, ``plan_sync`` chooses how to load them. In the result,
+    ``toMaterialize`` lists the online views that lack the new rows. Raises Conflict if the sync is
+    ambiguous or the project's quota would be exceeded.
     """
     source = library.source(platform.called("Source", name))
     needed = _needed(library, source)
@@ -123,23 +123,23 @@ def put_in(
                 report = replace_range(
                     platform.lake(), source, files, span, readers=readers, **options
                 )
-    done = _ingested(report, source)
+    result = _ingested(report, source)
     has_several_files = len(data_files(files)) > 1 if files else False
-    reviewed = _reviewed(platform, library, source, report, span, again, has_several_files)
-    done["remarks"] += [*remarks, *reviewed]
+    load_remarks = _reviewed(platform, library, source, report, span, again, has_several_files)
+    result["remarks"] += [*remarks, *load_remarks]
     if source.has_facts and report.replaced and _views(library, source):
-        done["remarks"].append(
-            f"{source.table} has no times, so its new rows now hold for all time, also in joins "
-            "for the past. To record a change instead of a correction, load without --replace"
+        result["remarks"].append(
+            f"{source.table} has no event times, so its new rows apply to all times, including "
+            "historical joins. To record a change instead of a correction, load without --replace"
         )
-    views = [] if done["nothingToDo"] else to_materialize(platform, library, source)
+    views = [] if result["nothingToDo"] else to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
     if sync:
-        done["replacedAll"] = span == ALL_TIME
+        result["replacedAll"] = span == ALL_TIME
     if views:
-        done["toMaterialize"] = views
-    return done
+        result["toMaterialize"] = views
+    return result
 
 
 def _synced(
@@ -151,12 +151,14 @@ def _synced(
     command: str,
     options: _LoadOptions,
 ) -> tuple[str, Sequence[str], Sequence[Path]]:
-    """How to load all files of a source, remarks on that, and the files to load."""
+    """Returns the sync action for a source, its warnings and the files to load."""
     tolerance = options["future_tolerance"]
-    typed, opened, _ = open_rows(lake, source, files, options["format"], options["needed"])
-    lake.create(source_table(typed))
-    screen = Screen(typed, clock.now() + tolerance, tolerance)
-    plan = plan_sync(lake, screen, opened, command, has_keys=bool(_views(library, source)))
+    typed_source, typed_files, _ = open_rows(
+        lake, source, files, options["format"], options["needed"]
+    )
+    lake.create(source_table(typed_source))
+    screen = Screen(typed_source, clock.now() + tolerance, tolerance)
+    plan = plan_sync(lake, screen, typed_files, command, has_keys=bool(_views(library, source)))
     return plan.action, plan.remarks, () if plan.action == "nothing" else files
 
 
@@ -173,15 +175,15 @@ def _reviewed(
     again: bool,
     has_several_files: bool,
 ) -> list[str]:
-    """Remarks on the rows that a load added but that features will not count, or count twice."""
+    """Returns warnings about new rows that features will ignore or count twice."""
     if not (report.rows and report.snapshot):
         return []
     lake, views = platform.lake(), _views(library, source)
     snapshots = [each.id for each in lake.history(source.table).snapshots]
-    before = dict(zip(snapshots[1:], snapshots, strict=False)).get(report.snapshot)
+    previous = dict(zip(snapshots[1:], snapshots, strict=False)).get(report.snapshot)
     with lake.reading(source.table, report.snapshot):
         where = within(source, span) if span else ()
-        read = added_rows(lake, source.table, before, report.snapshot, where)
+        read = added_rows(lake, source.table, previous, report.snapshot, where)
         stored = with_table_schema(source, lake)
         remarks = list(review(read, stored, views))
         remarks += missing_ids(stored, lake, report.snapshot)
@@ -196,24 +198,24 @@ def _reviewed(
             remarks += overlap_remarks(read, stored)
         flag = stored.before_image
         if flag and any(pc.any(rows[flag]).as_py() for rows in read([flag])):
-            whole = added_rows(lake, source.table, None, report.snapshot)
-            remarks += before_image_remarks(whole, stored, views)
-        if not before or span:
+            all_rows = added_rows(lake, source.table, None, report.snapshot)
+            remarks += before_image_remarks(all_rows, stored, views)
+        if not previous or span:
             return remarks
 
-        def earlier(where: Sequence[Condition] = ()) -> Reader:
-            return added_rows(lake, source.table, None, before, where)
+        def read_previous(where: Sequence[Condition] = ()) -> Reader:
+            return added_rows(lake, source.table, None, previous, where)
 
-        with lake.reading(source.table, before):
+        with lake.reading(source.table, previous):
             if source.has_facts:
-                remarks += kept_value_remarks(read, earlier(), stored, views)
+                remarks += kept_value_remarks(read, read_previous(), stored, views)
             if not (source.event_id or again or report.doubled):
-                remarks += reload_remarks(read, earlier, stored, views, report.rows)
+                remarks += reload_remarks(read, read_previous, stored, views, report.rows)
         return remarks
 
 
 def _sharing_remarks(library: Library, source: Source) -> list[str]:
-    """A copied source that kept its table= merges two kinds of events."""
+    """Warns if another source uses the same table, which is often a copy-and-paste mistake."""
     sources = (each for each in library.definitions() if isinstance(each, Source))
     if all(other.table != source.table or other.name == source.name for other in sources):
         return []
@@ -225,7 +227,7 @@ def _sharing_remarks(library: Library, source: Source) -> list[str]:
 
 
 def _needed(library: Library, source: Source) -> dict[str, DType | None]:
-    """The columns that the views of a source read. Entity keys have their types, others None."""
+    """Maps the columns that a source's views read to a type (entity keys) or None."""
     views = _views(library, source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
     return columns | {
@@ -276,7 +278,7 @@ def _refuse_unknown(
 
 
 def plain_values(values: Mapping[str, Any]) -> dict[str, Any]:
-    """JSON-able values: times as text with their offset, NumPy numbers as Python numbers."""
+    """Converts values for JSON: datetimes to ISO strings, NumPy scalars to Python numbers."""
     return {name: _plain(value) for name, value in values.items()}
 
 
@@ -286,32 +288,32 @@ def _plain(value: Any) -> Any:
     return value.item() if hasattr(value, "item") else value
 
 
-def _ingested(done: IngestReport, source: Source) -> IngestResult:
-    doubled = (
-        f"{done.doubled:,} of these rows were in {done.table} already and now count twice. If they "
-        "are the same events, name what identifies one: event_id= in the source. If that column is "
+def _ingested(report: IngestReport, source: Source) -> IngestResult:
+    duplicate_warning = (
+        f"{report.doubled:,} of these rows were in {report.table} already and now count twice. "
+        "If they are the same events, set the source's event_id= to their id. If that column is "
         "new, also replace the stored rows, which have no id. To keep only the rows of these "
         f"files: tondo features ingest {source.name} FILE --replace all"
     )
     result: IngestResult = {
-        "table": done.table,
-        "rows": done.rows,
-        "known": done.known,
-        "doubled": done.doubled,
-        "replaced": done.replaced,
-        "refused": done.refused,
-        "malformed": done.malformed,
-        "snapshot": done.snapshot,
-        "nothingToDo": done.nothing_to_do,
-        "skipped": list(done.skipped),
-        "ignored": list(done.ignored),
-        "leftOut": dict(done.left_out),
-        "remarks": [*done.remarks, *([doubled] if done.doubled else [])],
+        "table": report.table,
+        "rows": report.rows,
+        "known": report.known,
+        "doubled": report.doubled,
+        "replaced": report.replaced,
+        "refused": report.refused,
+        "malformed": report.malformed,
+        "snapshot": report.snapshot,
+        "nothingToDo": report.nothing_to_do,
+        "skipped": list(report.skipped),
+        "ignored": list(report.ignored),
+        "leftOut": dict(report.left_out),
+        "remarks": [*report.remarks, *([duplicate_warning] if report.doubled else [])],
     }
-    if done.conflicting:
-        result["conflicting"] = done.conflicting
-    if done.broken_rules:
-        result["brokenRules"] = dict(done.broken_rules)
+    if report.conflicting:
+        result["conflicting"] = report.conflicting
+    if report.broken_rules:
+        result["brokenRules"] = dict(report.broken_rules)
     return result
 
 

@@ -29,7 +29,7 @@ def tables(platform: Platform) -> list[ListedTable]:
 
 
 def history(platform: Platform, name: str) -> list[TableSnapshot]:
-    """The snapshots of a table, newest first. Raises NotFound with the nearest names."""
+    """Lists a table's snapshots, newest first. Raises NotFound, suggesting similar names."""
     if not platform.has_lake:
         raise unknown_table(name, ())
     return [
@@ -51,7 +51,7 @@ def maintain(
 ) -> list[MaintainedTable]:
     """Maintains one table or all of them, and returns what was done to each.
 
-    A trial run changes nothing; it returns the tags to set and the number of snapshots to expire.
+    A dry run changes nothing; it returns the tags to set and the number of snapshots to expire.
     """
     if not platform.has_lake:
         return []
@@ -65,29 +65,31 @@ def maintain(
     names = lake.tables()
     if only is not None and only not in names:
         raise unknown_table(only, names)
-    done, row_retention = list[MaintainedTable](), RowRetention(platform, library)
+    results, row_retention = list[MaintainedTable](), RowRetention(platform, library)
     settings = platform.settings.lake
     retention = Retention(settings.snapshots_h * HOUR, settings.days * DAY)
-    chosen = [name for name in names if only in (None, name)]
-    for number, name in enumerate(chosen):
-        advance(name, number, len(chosen))
+    targets = [name for name in names if only in (None, name)]
+    for number, name in enumerate(targets):
+        advance(name, number, len(targets))
         rules = Rules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
         if is_trial:
             verdict = judge(lake.history(name), rules.retention, needed, now)
-            done.append(
+            results.append(
                 {"table": name, "tagged": sorted(verdict.tags), "snapshots": len(verdict.gone)}
             )
         else:
-            done.append(_kept(keep(lake, name, rules, needed, now, lambda step: None)))
+            results.append(_kept(keep(lake, name, rules, needed, now, lambda step: None)))
     if only is None and not is_trial:
         clear_record(platform.home, "maintain")
-    return done
+    return results
 
 
 def needed_snapshots(platform: Platform) -> frozenset[int]:
-    """The snapshots behind training sets and online versions."""
+    """Returns the ids of the snapshots that training sets and online versions depend on."""
     folders = [path.parent for path in platform.home.training_sets.glob(f"*/{RECORD}")]
-    snapshots = {one for path in folders for one in load_training_set(path).snapshots.values()}
+    snapshots = {
+        snapshot for path in folders for snapshot in load_training_set(path).snapshots.values()
+    }
     settings = platform.settings.online
     if settings.store != "embedded" or platform.home.online.exists():
         store = platform.online()
@@ -109,15 +111,15 @@ def _table(name: str, snapshots: tuple[Snapshot, ...]) -> ListedTable:
     }
 
 
-def _kept(done: Kept) -> MaintainedTable:
+def _kept(report: Kept) -> MaintainedTable:
     return {
-        "table": done.table,
-        "rows": done.rows,
-        "compacted": done.compacted.files,
-        "into": done.compacted.into,
-        "tagged": list(done.tagged),
-        "snapshots": done.freed.snapshots,
-        "files": done.freed.files,
-        "bytes": done.freed.bytes,
-        "busy": done.busy,
+        "table": report.table,
+        "rows": report.rows,
+        "compacted": report.compacted.files,
+        "into": report.compacted.into,
+        "tagged": list(report.tagged),
+        "snapshots": report.freed.snapshots,
+        "files": report.freed.files,
+        "bytes": report.freed.bytes,
+        "busy": report.busy,
     }

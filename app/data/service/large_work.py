@@ -1,4 +1,4 @@
-"""Gives large work to the cluster while it is up; small work is done sooner in this process."""
+"""Runs large jobs on the cluster if it is up. Small jobs are faster in this process."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ from tondo.features.reading.files import data_files
 from tondo.features.system.progress import Advance
 
 LARGE_ROWS = 1_000_000
-"""Work on so many rows is large."""
+"""The row count at which a job moves to the cluster."""
 _ROW_BYTES = 100
-"""Files do not always say how many rows they have. This is what a row may take."""
+"""The assumed row size, for estimating a row count from a file size."""
 
 
 def ingest_files(
     platform: Platform, source: Source, files: Sequence[Path], **options: Any
 ) -> IngestReport:
-    """Adds files to the table of a source; the ``options`` are those of ``ingest``."""
+    """Loads files into a source's table. ``options`` are passed to ``ingest``."""
     cluster = platform.cluster()
     size = sum(file.path.stat().st_size for file in data_files(files))
     if cluster is None or size < LARGE_ROWS * _ROW_BYTES:
@@ -46,19 +46,19 @@ def ingest_files(
 
 
 def join_with(platform: Platform, advance: Advance | None = None, as_of: int | None = None) -> Join:
-    """A join with the lake as it is, or as it was at ``as_of`` (UTC µs)."""
+    """Returns a join function that reads the lake as of ``as_of`` (UTC µs; default: now)."""
     cluster, lake = platform.cluster(), platform.lake()
-    here = local_join(lake, advance, as_of)
+    join_locally = local_join(lake, advance, as_of)
     if cluster is None:
-        return here
-    there = _join_on(cluster, platform, advance)
+        return join_locally
+    join_on_cluster = _join_on(cluster, platform, advance)
 
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
         if rows_to_join(plan, lake, spine) < LARGE_ROWS:
-            return here(plan, spine, out, **options)
+            return join_locally(plan, spine, out, **options)
         if as_of is not None:
             options["snapshots"] = snapshots_as_of(plan, lake, as_of)
-        return there(plan, spine, out, **options)
+        return join_on_cluster(plan, spine, out, **options)
 
     return join
 
@@ -75,9 +75,9 @@ def _join_on(cluster: Cluster, platform: Platform, advance: Advance | None) -> J
 
 
 def runner_for(platform: Platform, job: str, rows: int, advance: Advance) -> tuple[Runner, str]:
-    """What runs the tasks of a job on so many rows, and where they exchange files.
+    """Returns the task runner for a job of this size, and the URL for intermediate files.
 
-    That is an address on the storage, or empty if they share this disk.
+    The URL is empty if all tasks share this disk.
     """
     cluster = platform.cluster()
     if cluster is None or rows < LARGE_ROWS:

@@ -1,4 +1,4 @@
-"""Makes loads wait for each other where each has to see what the others added."""
+"""Serializes loads that must see each other's rows."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.features.definitions.sources import Source
 
 @contextmanager
 def load_lock(quota: StorageQuota) -> Iterator[None]:
-    """Waits for the project's other loads. Hold it from the check until the rows are stored."""
+    """Locks out the project's other loads. Hold it from the quota check until the commit."""
     with _locked(quota.platform, quota.project) if quota.quotas else nullcontext():
         yield
 

@@ -1,4 +1,4 @@
-"""Remarks on what a load has left out, from the counts in its result."""
+"""Warnings about the columns and rows that a load skipped."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ if TYPE_CHECKING:
 
 
 def left_out_remarks(columns: Mapping[str, str]) -> list[str]:
-    """One line for each reason why columns were left out."""
+    """Describes the skipped columns, with one line per reason."""
     reasons: dict[str, list[str]] = {}
-    for name, why in columns.items():
-        reasons.setdefault(why, []).append(name)
-    return [f"left out {', '.join(names)}: {why}" for why, names in reasons.items()]
+    for name, reason in columns.items():
+        reasons.setdefault(reason, []).append(name)
+    return [f"skipped {', '.join(names)}: {reason}" for reason, names in reasons.items()]
 
 
-def rejection_remarks(done: IngestResult) -> Iterator[str]:
-    """Remarks on the rows that a load set aside."""
-    rules = done.get("brokenRules", {})
+def rejection_remarks(result: IngestResult) -> Iterator[str]:
+    """Yields a warning if a load sent rows to the dead-letter table."""
+    rules = result.get("brokenRules", {})
     counts = {
-        "from the future": done.get("refused", 0) - sum(rules.values()),
+        "from the future": result.get("refused", 0) - sum(rules.values()),
         **{f"against the rule {name!r}": count for name, count in rules.items()},
-        "malformed": done.get("malformed", 0),
-        "too late": done.get("late", 0),
+        "malformed": result.get("malformed", 0),
+        "too late": result.get("late", 0),
     }
-    if reasons := [f"{count:,} {why}" for why, count in counts.items() if count > 0]:
-        yield f"rows went to the dead-letter table of {done['table']}: {', '.join(reasons)}"
+    if reasons := [f"{count:,} {reason}" for reason, count in counts.items() if count > 0]:
+        yield f"rows went to the dead-letter table of {result['table']}: {', '.join(reasons)}"

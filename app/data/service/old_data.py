@@ -14,9 +14,10 @@ from tondo.features.offline.lake import Lake
 def old_data_remarks(
     library: Library, view: FeatureView, lake: Lake, cut: int, now: int
 ) -> list[str]:
-    """A remark if features of a view that was materialized at ``cut`` are empty for everybody.
+    """Warns if a view materialized at ``cut`` has features that are empty for every entity.
 
-    There is none if only services with ``clock="replay"`` read it: their requests name a time.
+    Skips views that only services with ``clock="replay"`` read, since their requests specify a
+    time.
     """
     clocks = {each.clock for each in library.services() if view.name in members_of(each)}
     if clocks == {"replay"}:
@@ -25,9 +26,9 @@ def old_data_remarks(
     if not names or newest is None:
         return []
     age = now - newest
-    shown = f"{age // DAY:,} days" if age >= 2 * DAY else _rounded(age)
+    age_text = f"{age // DAY:,} days" if age >= 2 * DAY else _rounded(age)
     return [
-        f"The newest event of {view.source.name} is {shown} old ({written(newest)}), so "
+        f"The newest event of {view.source.name} is {age_text} old ({written(newest)}), so "
         f"{listed([f'{view.name}:{name}' for name in names])} empty for every {view.entity.name}. "
         "Load newer rows and materialize again. To serve past times instead, set "
         'clock="replay" in the feature service.'

@@ -57,41 +57,41 @@ _ANSWER_SECONDS, _TOPIC_S = 300.0, 60.0
 def bring_online(
     platform: Platform, ref: str, until: int | None, advance: Advance
 ) -> MaterializeResult:
-    """Materializes a view, and its earlier meanings that are still read.
+    """Materializes a view and any of its older definitions that are still in use.
 
-    ``ref`` is its name, or ``name@fingerprint`` for one meaning only. ``until`` is a time (UTC µs),
-    by default now, or when the history of its topic is there. Raises NotFound for an unknown name
-    or meaning, BadInput for a meaning that has no readers.
+    ``ref`` is the view's name, or ``name@fingerprint`` for a single definition. ``until`` (UTC µs)
+    defaults to the current time, taken after any topic history has loaded. Raises NotFound for an
+    unknown view or fingerprint, and BadInput for an unused definition.
     """
-    first, *others = _views(platform.defined(), platform.called(VIEW, ref))
-    for source in _with_joined(first.source):
+    main_view, *older_views = _views(platform.defined(), platform.called(VIEW, ref))
+    for source in _with_joined(main_view.source):
         wait_for_history(platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_S)
     cut = platform.clock.now() if until is None else until
-    done = materialize(platform, first, cut, advance)
-    kept = [materialize(platform, view, cut, advance) for view in others]
+    result = materialize(platform, main_view, cut, advance)
+    older_results = [materialize(platform, view, cut, advance) for view in older_views]
     now = platform.clock.now()
-    remarks = old_data_remarks(platform.library(), first, platform.lake(), cut, now)
-    remarks = [*remarks, *done.get("remarks", ()), *stored_remarks([first], platform.lake())]
-    remarks += expired_view_remarks(platform, first, cut)
-    remarks += view_constant_remarks(first, platform.lake())
-    if kept:
-        done["kept"] = list(kept)
+    remarks = old_data_remarks(platform.library(), main_view, platform.lake(), cut, now)
+    remarks = [*remarks, *result.get("remarks", ()), *stored_remarks([main_view], platform.lake())]
+    remarks += expired_view_remarks(platform, main_view, cut)
+    remarks += view_constant_remarks(main_view, platform.lake())
+    if older_results:
+        result["kept"] = list(older_results)
     if remarks:
-        done["remarks"] = remarks
-    return done
+        result["remarks"] = remarks
+    return result
 
 
 def _views(defined: Defined, ref: str) -> list[FeatureView]:
     name, _, fingerprint = ref.partition("@")
-    library, kept = defined.library, [v for v in defined.kept_views() if v.name == name]
+    library, older_views = defined.library, [v for v in defined.kept_views() if v.name == name]
     if not fingerprint:
-        return [library.view(name), *kept]
+        return [library.view(name), *older_views]
     library.meaning(name, fingerprint)
     current = [view for view in library.views() if view.name == name]
-    if views := [view for view in (*current, *kept) if view.fingerprint == fingerprint]:
+    if views := [view for view in (*current, *older_views) if view.fingerprint == fingerprint]:
         return views
     raise BadInput(
-        f"{ref} has no readers",
+        f"{ref} is not used by any model or service",
         "Promote a model version that was trained on it, or pin it in a service.",
     )
 
@@ -101,7 +101,7 @@ def materialize(
 ) -> MaterializeResult:
     """Materializes a view as a new online version; its stream's workers fill the heads first.
 
-    The cut never lies after the time of the stream's appender: an event in between would miss both
+    The cut is never later than the stream appender's clock: an event in between would miss both
     tail and head. Without a stream, ``earlierThan`` names the previous version if it had a later
     cut. With a stream, ``leftOut`` counts the rows from files that became available only after the
     cut; the next materialization includes them. Raises Conflict while another process materializes
@@ -113,15 +113,15 @@ def materialize(
 
 @contextmanager
 def alone(platform: Platform, view: FeatureView, work: str) -> Iterator[Path]:
-    """Locks the materialization of a view: two at once would take the same version number.
+    """Locks a view so that concurrent materializations cannot take the same version number.
 
-    Yields a path for its scratch files, from which those of a killed process are gone. ``work``
-    tells online versions from outage snapshots. Raises Conflict.
+    Yields a clean scratch path. ``work`` separates the locks for online versions and outage
+    snapshots. Raises Conflict if the lock is held.
     """
-    place = platform.home.run / work / view_id(view)
-    scratch = place.with_name(f"{place.name}.files")
+    lock_path = platform.home.run / work / view_id(view)
+    scratch = lock_path.with_name(f"{lock_path.name}.files")
     try:
-        lock = WriterLock(place, work)
+        lock = WriterLock(lock_path, work)
     except Conflict:
         raise Conflict(
             f"another process is materializing {view_id(view)}", "Try again when it has finished."
@@ -138,7 +138,7 @@ def _materialize(
     platform: Platform, view: FeatureView, cut: int, advance: Advance, scratch: Path
 ) -> MaterializeResult:
     store = platform.online()
-    before = store.versions(view_id(view))[:1]
+    previous = store.versions(view_id(view))[:1]
     cluster = platform.cluster()
     sources = _with_joined(view.source)
     if cluster is None:
@@ -147,13 +147,13 @@ def _materialize(
             processor.land()
         start_heads = partial(_start_heads_here, platform, view.source)
     else:
-        landed = [_land_stream(cluster, source) for source in sources]
-        settled = min((time for time in landed if time is not None), default=cut)
+        watermarks = [_land_stream(cluster, source) for source in sources]
+        watermark = min((time for time in watermarks if time is not None), default=cut)
         if cut <= platform.clock.now():
-            cut = min(cut, settled)
+            cut = min(cut, watermark)
         start_heads = partial(_start_heads_on, cluster, view)
     errors = CellErrors(view, cut)
-    done = materialize_view(
+    report = materialize_view(
         view,
         platform.lake(),
         store,
@@ -165,20 +165,20 @@ def _materialize(
         scratch=scratch if cluster is None else platform.exchange() or scratch,
         inspect=errors.count,
     )
-    version = done.version
-    knew_more = [each.number for each in before if cut < each.cut and not version.partitions]
+    version = report.version
+    later_versions = [each.number for each in previous if cut < each.cut and not version.partitions]
     result: MaterializeResult = {
         "view": version.view,
         "version": version.number,
         "cut": cut,
-        "keys": done.keys,
+        "keys": report.keys,
     }
     if remarks := errors.remarks():
         result["remarks"] = remarks
-    if knew_more:
-        result["earlierThan"] = knew_more[0]
-    if done.left_out:
-        result["leftOut"] = done.left_out
+    if later_versions:
+        result["earlierThan"] = later_versions[0]
+    if report.left_out:
+        result["leftOut"] = report.left_out
     return result
 
 
@@ -193,7 +193,7 @@ def _on_ray(cluster: Cluster, view: FeatureView, advance: Advance) -> Runner:
 def to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
     """The online views that need another materialization to include rows from files.
 
-    Their heads only follow the event log, so that such rows would be missing without notice.
+    Their heads only follow the event log, so these rows would be silently missing.
     """
     if source.stream is None:
         return []
@@ -210,7 +210,7 @@ def to_materialize(platform: Platform, library: Library, source: Source) -> list
 
 
 def outdated_views(platform: Platform, library: Library, source: Source) -> list[str]:
-    """The online views of a source without a stream whose table has changed since."""
+    """Lists a batch source's online views whose table changed after materialization."""
     if source.stream is not None or source.table not in platform.tables():
         return []
     store, snapshots = platform.online(), platform.lake().history(source.table).snapshots
@@ -219,26 +219,30 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
     views = (view for view in library.views() if view.source.name == source.name)
     with suppress(Unavailable):
         latest = {view.name: store.versions(view_id(view))[:1] for view in views}
-        return [name for name, one in latest.items() if one and one[0].snapshot not in current]
+        return [
+            name
+            for name, versions in latest.items()
+            if versions and versions[0].snapshot not in current
+        ]
     return []
 
 
 def get_online(
     platform: Platform, plan: ServicePlan, row: Mapping[str, Any], q: int | None, explain: bool
 ) -> OnlineValues:
-    """Online values of one row; the offline engine answers for times that are no longer online."""
+    """Reads one row's online features, falling back to the lake for older times."""
     read_plan = plan if q is None else replace(plan, clock="replay")
-    moment = platform.clock.now() if q is None else q
+    timestamp = platform.clock.now() if q is None else q
     reader = FeatureReader(read_plan, platform.online(), cache_us=0, clock=platform.clock)
     shape = request_shape(plan)
-    whole = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
-    (served,) = reader.read([whole], [moment])
+    full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
+    (served,) = reader.read([full_row], [timestamp])
     if q is not None and not _is_answered(plan, served):
-        return _offline(platform.lake(), platform.clock, plan, shape, whole, q, explain)
-    answer = _answer(shape, served)
+        return _offline(platform.lake(), platform.clock, plan, shape, full_row, q, explain)
+    result = _answer(shape, served)
     if explain:
-        answer["provenance"] = provenance(shape, served, served.at)
-    return answer
+        result["provenance"] = provenance(shape, served, served.at)
+    return result
 
 
 def _answer(shape: RequestShape, served: Served) -> OnlineValues:
@@ -288,7 +292,7 @@ def land(platform: Platform, library: Library) -> dict[str, int]:
 
 
 def prediction_writers(ray: Any) -> list[str]:
-    """The actors that commit predictions: one for each disk on which replicas leave them."""
+    """Returns the names of the actors that commit predictions, one per spool disk."""
     return sorted({PREDICTIONS, *(n for n in actor_names(ray) if n.startswith(PREDICTIONS))})
 
 
@@ -300,13 +304,13 @@ def answered(ray: Any, calls: list[Any]) -> list[Any]:
         return list(ray.get(calls, timeout=_ANSWER_SECONDS))
     except GetTimeoutError:
         raise Unavailable(
-            f"a worker did not answer in {_ANSWER_SECONDS:g} s", "Run tondo status."
+            f"a worker did not respond within {_ANSWER_SECONDS:g} s", "Run tondo status."
         ) from None
 
 
 def _with_joined(source: Source) -> list[Source]:
-    """A source, after those whose features its rows are joined with."""
-    return [*dict.fromkeys(one.view.source for one in source.joined_views), source]
+    """Returns the sources of a source's joined views, followed by the source itself."""
+    return [*dict.fromkeys(join.view.source for join in source.joined_views), source]
 
 
 def _land_stream(cluster: Cluster, source: Source) -> int | None:
@@ -344,10 +348,10 @@ def _start_heads_here(platform: Platform, source: Source, version: Version) -> N
         processor.start_head(version)
 
 
-def _rows(answer: Mapping[str, Any] | int) -> int:
-    if isinstance(answer, int):
-        return answer
-    return sum(value for value in answer.values() if isinstance(value, int))
+def _rows(result: Mapping[str, Any] | int) -> int:
+    if isinstance(result, int):
+        return result
+    return sum(value for value in result.values() if isinstance(value, int))
 
 
 def _is_answered(plan: ServicePlan, served: Served) -> bool:
@@ -370,7 +374,7 @@ def _offline(
     q: int,
     explain: bool,
 ) -> OnlineValues:
-    """The answer of an online store that was materialized at ``q``, computed from the lake."""
+    """Computes from the lake what an online store materialized at time ``q`` would return."""
     store = MemoryStore()
     snapshots = read_snapshots(plan, lake)
     for version, cells in _tails(plan, lake, snapshots, row, q):
@@ -378,17 +382,17 @@ def _offline(
         store.publish(version)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
     served = replace(reader.read([row], [q])[0], positions={}, tiers={})
-    answer = _answer(shape, served)
+    result = _answer(shape, served)
     if explain:
-        answer["provenance"] = provenance(shape, served, q)
-        answer["offline"] = {"snapshots": dict(snapshots)}
-    return answer
+        result["provenance"] = provenance(shape, served, q)
+        result["offline"] = {"snapshots": dict(snapshots)}
+    return result
 
 
 def _tails(
     plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int], row: Mapping[str, Any], q: int
 ) -> Iterator[tuple[Version, list[Cell]]]:
-    """Every view once, with the cells of the row's entities as of ``q``."""
+    """Yields each distinct view's version and the cells of the row's entities as of ``q``."""
     roles = defaultdict[str, list[ViewPlan]](list)
     for role in plan.views:
         roles[view_id(role.view)].append(role)

@@ -1,6 +1,6 @@
 """Records which table the rows of a training set, a run or batch predictions were copied from.
 
-Definitions do not say this, and an erasure needs it to find the copies.
+Erasure needs this to find the copies, and it cannot be derived from the definitions.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tondo.features.offline.lake import MARK
 from tondo.features.system.files import atomic_write, unique_temporary
 
 MADE_BY = "project."
-"""Begins the name of an empty file in a training set's folder for each project that made it."""
+"""The prefix of the marker files that record which projects created a training set."""
 _ORIGIN = "origin."
 
 
@@ -34,12 +34,12 @@ class Origin:
     family: str = ""
 
     def data(self) -> dict[str, object]:
-        """Converts it to JSON data."""
+        """Returns the origin as JSON-serializable data."""
         return {"table": self.table, "columns": dict(self.columns), "family": self.family}
 
     @property
     def name(self) -> str:
-        """A name that only equal origins share; one copy can have several origins."""
+        """A name derived from the origin's content, since a copy can have several origins."""
         text = orjson.dumps(self.data(), option=orjson.OPT_SORT_KEYS)
         return f"{_ORIGIN}{hashlib.sha256(text).hexdigest()[:12]}"
 
@@ -64,7 +64,7 @@ def origins_in(folder: Path) -> list[Origin]:
 
 
 def origin_mark(origin: Origin) -> dict[str, str]:
-    """An origin as an entry for the summary of a snapshot, which later snapshots keep."""
+    """Encodes an origin as a snapshot summary entry, which later snapshots inherit."""
     return {f"{MARK}{origin.name}": orjson.dumps(origin.data()).decode()}
 
 

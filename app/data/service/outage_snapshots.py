@@ -20,7 +20,7 @@ from tondo.features.system.progress import Advance
 
 
 def take(platform: Platform, library: Library, advance: Advance) -> list[OutageSnapshot]:
-    """Takes a snapshot from the lake of each view that tier 1 models read; returns the snapshots.
+    """Snapshots each view that tier 1 models read, using the data in the lake.
 
     Raises Conflict if the online store is embedded: a snapshot on the same disk would not help.
     """
@@ -31,15 +31,15 @@ def take(platform: Platform, library: Library, advance: Advance) -> list[OutageS
             "Set online.store to redis or cassandra to use snapshots.",
         )
     now = platform.clock.now()
-    done = []
+    reports = []
     for view in _vital_views(platform, library).values():
         with alone(platform, view, "outage") as scratch:
-            done.append(
+            reports.append(
                 materialize(view, lake, store, now, now=now, progress=advance, scratch=scratch)
             )
     platform.share_outage_store()
     clear_record(platform.home, "snapshot")
-    return [{"view": each.version.view, "cut": now, "keys": each.keys} for each in done]
+    return [{"view": each.version.view, "cut": now, "keys": each.keys} for each in reports]
 
 
 def is_due(platform: Platform, library: Library) -> bool:
@@ -58,15 +58,15 @@ def _vital_views(platform: Platform, library: Library) -> Mapping[str, FeatureVi
         resources = [stored.resource for stored in catalog.list()]
     views = {**vital_views(resources, library), **_learned(platform.defined(), resources)}
     tables = set(platform.lake().tables())
-    there = (n for n, v in views.items() if v.source.at is not None or v.source.table in tables)
-    return {name: views[name] for name in there}
+    available = (n for n, v in views.items() if v.source.at is not None or v.source.table in tables)
+    return {name: views[name] for name in available}
 
 
 def _learned(defined: Defined, resources: Iterable[Resource]) -> Mapping[str, FeatureView]:
-    """Earlier meanings of views that deployed tier 1 models were trained on."""
+    """Returns the older view definitions that deployed tier 1 models were trained on."""
     resources = list(resources)
-    vital = {policy.family for policy in policies_of(resources) if policy.tier == 1}
-    deployed = (r for r in resources if r.kind == "Deployment" and r.spec["family"] in vital)
+    critical = {policy.family for policy in policies_of(resources) if policy.tier == 1}
+    deployed = (r for r in resources if r.kind == "Deployment" and r.spec["family"] in critical)
     addresses = {resource.address for resource in deployed}
     return {
         view_id(view): view

@@ -37,7 +37,7 @@ class LakePredictions:
         self.lake.append(name, records, digest=digest)
 
     def _fitting(self, table: str, schema: pa.Schema) -> str:
-        """The table with exactly these columns: a null must mean that the feature was null."""
+        """Finds or creates a table with exactly this schema, so nulls never mean absent columns."""
         try:
             fits = _columns(self.lake.describe(table).schema) == _columns(schema)
         except NotFound:
@@ -54,6 +54,6 @@ def _columns(schema: pa.Schema) -> dict[str, str]:
 
 
 def tables_of(lake: Lake, table: str) -> list[str]:
-    """All tables of a family's predictions: ``table`` and those with other columns."""
+    """Lists a model family's prediction tables: ``table`` and its schema variants."""
     names = lake.tables()
     return [name for name in names if table in (name, family_table(name))]

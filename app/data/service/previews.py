@@ -27,11 +27,11 @@ def preview_file(
         format = format.over(source.format)
         if source.schema is not None or source.table in platform.lake().tables():
             schema = with_table_schema(source, platform.lake()).given_columns
-    shown = preview(files[0], format, schema, rows)
-    more = f" (the first of {len(files):,} files)" if len(files) > 1 else ""
+    result = preview(files[0], format, schema, rows)
+    suffix = f" (the first of {len(files):,} files)" if len(files) > 1 else ""
     return {
-        "file": f"{files[0].name}{more}",
-        "form": shown.form,
+        "file": f"{files[0].name}{suffix}",
+        "form": result.form,
         "columns": [
             {
                 "name": column.name,
@@ -40,10 +40,10 @@ def preview_file(
                 "why": column.why,
                 "hint": column.hint,
             }
-            for column in shown.columns
+            for column in result.columns
         ],
-        "schema": "" if schema is not None else suggested(shown.columns),
-        "expect": suggested_rules(shown.columns),
+        "schema": "" if schema is not None else suggested(result.columns),
+        "expect": suggested_rules(result.columns),
     }
 
 

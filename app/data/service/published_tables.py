@@ -1,4 +1,4 @@
-"""The lake's tables in a catalog of the company, where its other tools find them."""
+"""Publishes the lake's tables to an external catalog, so that other tools can query them."""
 
 from __future__ import annotations
 
@@ -8,21 +8,20 @@ from tondo.app.installation.compose import Platform
 
 
 class PublishedTables:
-    """Updates the catalog of the setting ``lake.catalog``."""
+    """Updates the external catalog configured in ``lake.catalog``."""
 
     def __init__(self, platform: Platform) -> None:
         if not platform.settings.lake.catalog:
             hint = "Set lake.catalog to the name of a catalog in .pyiceberg.yaml."
-            raise BadInput("there is no catalog to publish tables in", hint)
+            raise BadInput("no catalog is configured for publishing tables", hint)
         self._publisher = platform.publisher()
         self.has_run = False
-        """Whether the last update got far enough for ``problem`` to know."""
+        """Whether the last update completed, so that ``problem`` is current."""
 
     def update(self) -> list[PublishedTable]:
-        """Publishes the tables that have changed since the last time, and says what became of each.
+        """Publishes the tables that changed since the last call, and returns a result for each.
 
-        A table that cannot be published has a ``problem`` and a ``hint``, and is tried again the
-        next time.
+        A failed table has a ``problem`` and a ``hint``, and is retried on the next call.
         """
         try:
             updated, problems = self._publisher.run(), self._publisher.problems.copy()
@@ -41,7 +40,7 @@ class PublishedTables:
         ]
 
     def problem(self) -> str:
-        """Why some tables are not up to date in the catalog; empty if all are."""
+        """Summarizes the last update's errors, or returns an empty string."""
         problems = [error.what for error in self._publisher.problems.copy().values()]
         others = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         return problems[0] + others if problems else ""

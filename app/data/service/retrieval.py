@@ -55,10 +55,10 @@ from tondo.features.values.naming import did_you_mean, is_lake_table
 
 @dataclass(frozen=True, slots=True)
 class JoinOptions:
-    """What to join: the rows of a file or the entities known at some dates, and maybe a label.
+    """The inputs of a join: a spine (a file or a range of dates) and an optional label.
 
     ``drop`` removes rows whose label did not become known in time. ``as_of`` (UTC µs) reads every
-    table as it was at that time. ``format`` says how the file is written.
+    table as it was at that time. ``format`` holds the parsing options.
     """
 
     spine: Path | Dates
@@ -78,21 +78,21 @@ def join(
     run = join_with(platform, advance, options.as_of)
     remarks = Remarks()
     with scratch_beside(out) as folder:
-        spine, read = _spine(platform, plan, options, folder, advance, remarks)
-        done = run(plan, spine, out, time_column=options.time_column, inclusive=options.inclusive)
-        snapshots = {**read, **done.snapshots}
-        of_result = list(_remarks_on(platform, plan, options, spine, out, snapshots))
+        spine, label_snapshots = _spine(platform, plan, options, folder, advance, remarks)
+        report = run(plan, spine, out, time_column=options.time_column, inclusive=options.inclusive)
+        snapshots = {**label_snapshots, **report.snapshots}
+        result_remarks = list(_remarks_on(platform, plan, options, spine, out, snapshots))
     return {
-        "out": done.out,
-        "rows": done.rows,
+        "out": report.out,
+        "rows": report.rows,
         "features": len(plan.outputs),
-        "seconds": done.seconds,
+        "seconds": report.seconds,
         "snapshots": snapshots,
         "asOf": None if options.as_of is None else written(options.as_of),
         "remarks": [
             *remarks.texts(),
-            *bad_value_remarks(plan, done.bad_values, done.rows),
-            *of_result,
+            *bad_value_remarks(plan, report.bad_values, report.rows),
+            *result_remarks,
         ],
     }
 
@@ -105,9 +105,10 @@ def typed_file(
     out: Path,
     remarks: Remarks,
 ) -> Path:
-    """The rows of a file with the types that a plan needs, and ``remarks`` on reading them.
+    """Converts a file to the plan's column types, and adds parsing warnings to ``remarks``.
 
-    They are written to ``out``, unless they are in one Parquet or Arrow file without a ``format``.
+    Returns ``out``, or ``file`` itself if it is a single Parquet or Arrow file without a
+    ``format``.
     """
     remarks.sentences += omission_remarks([file])
     is_typed = file.is_file() and data_file(file).kind in ("parquet", "arrow")
@@ -135,13 +136,13 @@ def _spine(
             plan, lake, spine, dated, options.time_column, snapshots, inclusive=options.inclusive
         )
     else:
-        needs = plan if options.label is None else with_label(plan, options.label)
+        full_plan = plan if options.label is None else with_label(plan, options.label)
         out = folder / "typed.parquet"
-        spine = typed_file(needs, spine, options.time_column, options.format, out, remarks)
+        spine = typed_file(full_plan, spine, options.time_column, options.format, out, remarks)
     if options.label is None:
         return spine, {}
     labelled = folder / "spine.parquet"
-    done = write_labelled(
+    report = write_labelled(
         plan,
         options.label,
         spine,
@@ -151,7 +152,7 @@ def _spine(
         inclusive=options.inclusive,
         drop=options.drop,
     )
-    return labelled, done.snapshots
+    return labelled, report.snapshots
 
 
 def label_of(
@@ -163,13 +164,13 @@ def label_of(
     """
     name, colon, column = ref.partition(":")
     if not (name and colon and column):
-        raise BadInput(f"{ref!r} is not a label", "Write source:column.")
+        raise BadInput(f"{ref!r} is not a label", "Use the format source:column.")
     source = library.source(name)
     on = on or tuple(key for key in plan.key_columns if key in source.columns)
     if not on:
         raise BadInput(
             f"source {name!r} has none of the keys {', '.join(plan.key_columns)}",
-            "Name the columns that it shares with the spine with --label-on.",
+            "Pass --label-on with the columns that the source shares with the spine.",
         )
     return Label(source, column, horizon, on, is_id)
 
@@ -185,7 +186,7 @@ def create_set(
     lake, folder = platform.lake(), platform.home.training_sets
     with making(folder) as scratch:
         remarks = Remarks()
-        spine, read = _spine(platform, plan, options, scratch, advance, remarks)
+        spine, label_snapshots = _spine(platform, plan, options, scratch, advance, remarks)
         training_set = build_training_set(
             plan,
             lake,
@@ -198,13 +199,18 @@ def create_set(
             clock=platform.clock,
         )
     record_origin(Path(training_set.folder), _origin_of(options.label))
-    snapshots = {**read, **training_set.snapshots}
-    of_result = [
+    snapshots = {**label_snapshots, **training_set.snapshots}
+    result_remarks = [
         *_remarks_on(platform, plan, options, training_set.spine, training_set.path, snapshots),
         *split_remarks(training_set, plan),
     ]
-    bad = bad_value_remarks(plan, read_bad_values(Path(training_set.folder)), training_set.rows)
-    return {**set_data(training_set), "remarks": [*remarks.texts(), *bad, *of_result]}
+    value_remarks = bad_value_remarks(
+        plan, read_bad_values(Path(training_set.folder)), training_set.rows
+    )
+    return {
+        **set_data(training_set),
+        "remarks": [*remarks.texts(), *value_remarks, *result_remarks],
+    }
 
 
 def _remarks_on(
@@ -215,13 +221,13 @@ def _remarks_on(
     joined: Path,
     snapshots: Mapping[str, int],
 ) -> Iterator[str]:
-    """What could mislead about the result of a join."""
+    """Yields warnings about potentially misleading join results."""
     if options.as_of is not None:
         empty = [table for table, id in snapshots.items() if not id and is_lake_table(table)]
         yield from (f"{table} was not loaded yet at {written(options.as_of)}." for table in empty)
-    texts = [name for name, dtype in plan.key_columns.items() if dtype == "str"]
-    if texts and not isinstance(options.spine, Dates):
-        keys = (batch.select(texts) for batch in result_batches(joined, texts))
+    string_keys = [name for name, dtype in plan.key_columns.items() if dtype == "str"]
+    if string_keys and not isinstance(options.spine, Dates):
+        keys = (batch.select(string_keys) for batch in result_batches(joined, string_keys))
         yield from key_spelling_remarks(keys, "the spine")
     if isinstance(options.spine, Dates) and all(v.view.source.has_facts for v in plan.views):
         yield (
@@ -244,7 +250,7 @@ def _remarks_on(
 
 
 def _origin_of(label: Label | None) -> Origin:
-    """The table behind a set's label; its rows are from a file, or from its own views."""
+    """Returns the origin of a training set's label. The spine has no origin to record."""
     if label is None:
         return Origin()
     value = {label.name: label.column} if isinstance(label.column, str) else {}
@@ -257,16 +263,14 @@ def list_sets(home: Home) -> list[TrainingSetRecord]:
 
 
 def find_set(home: Home, id: str) -> TrainingSet:
-    """A training set by its id or the id's first characters. Raises NotFound or BadInput."""
+    """Finds a training set by id or id prefix. Raises NotFound, or BadInput if ambiguous."""
     all_sets = training_sets(home.training_sets)
     matching = [each for each in all_sets if id and each.id.startswith(id)]
     if len(matching) > 1:
-        raise BadInput(
-            f"{len(matching)} training sets begin with {id}", "Write more characters of the id."
-        )
+        raise BadInput(f"{len(matching)} training set ids start with {id}", "Use a longer prefix.")
     if not matching:
         hint = did_you_mean(id, [each.id for each in all_sets], "training sets")
-        raise NotFound(f"there is no training set {id!r}", hint)
+        raise NotFound(f"training set {id!r} not found", hint)
     return matching[0]
 
 
@@ -275,25 +279,25 @@ def rebuild_set(
 ) -> RebuiltTrainingSet:
     """Rebuilds a training set, into ``out`` if given, and compares it with the original.
 
-    The ``answer`` is ``bit-equal``, ``erased``, ``gone`` (a snapshot or table) or ``different``.
+    The ``outcome`` is ``bit-equal``, ``erased``, ``gone`` (a snapshot or table) or ``different``.
     """
     training_set = find_set(platform.home, id)
-    place = making(platform.home.training_sets) if out is None else scratch_beside(out)
-    answer: RebuildAnswer
-    with place as folder:
-        fresh = folder / "data.parquet"
+    scratch = making(platform.home.training_sets) if out is None else scratch_beside(out)
+    outcome: RebuildAnswer
+    with scratch as folder:
+        rebuilt_file = folder / "data.parquet"
         try:
-            rebuild(training_set, fresh, join_with(platform, advance))
-            answer, why = "bit-equal", f"{training_set.rows:,} rows, {training_set.digest}"
+            rebuild(training_set, rebuilt_file, join_with(platform, advance))
+            outcome, reason = "bit-equal", f"{training_set.rows:,} rows, {training_set.digest}"
             if out is not None:
-                fresh.replace(out)
+                rebuilt_file.replace(out)
         except Conflict as error:
-            answer, why = "erased", error.what
+            outcome, reason = "erased", error.what
         except NotFound as error:
-            answer, why = "gone", error.what
+            outcome, reason = "gone", error.what
         except DamagedData as error:
-            answer, why = "different", error.what
-    return {"id": training_set.id, "answer": answer, "why": why}
+            outcome, reason = "different", error.what
+    return {"id": training_set.id, "answer": outcome, "why": reason}
 
 
 def set_data(training_set: TrainingSet) -> TrainingSetRecord:

@@ -1,4 +1,4 @@
-"""How long the rows of each lake table are kept: as long as any project that has them needs."""
+"""Row retention for lake tables: the longest period that any of a table's projects needs."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ class Limit(NamedTuple):
 
 
 class RowRetention:
-    """The limits of tables, from sources' ``keep`` and projects' ``keep_predictions``.
+    """Derives table retention from sources' ``keep`` and projects' ``keep_predictions``.
 
-    ``library`` may have the definitions of only one project, which need not be applied. They never
-    shorten what the applied definitions of other projects keep.
+    ``library`` may hold a single project's unapplied definitions. These never shorten the retention
+    that other projects have applied.
     """
 
     def __init__(self, platform: Platform, library: Library) -> None:
@@ -45,7 +45,7 @@ class RowRetention:
                 self._applied[definition.table].append(definition)
 
     def of(self, table: str) -> Limit:
-        """The longest limit that anybody has for a table; forever if they mean different times."""
+        """Returns a table's longest retention, or no limit if the time columns differ."""
         logs = self._logs.get(table) or self._logs.get(family_table(table), {})
         sources = self._sources.get(table, [])
         if not sources:
@@ -54,11 +54,13 @@ class RowRetention:
         sources = [*sources, *(each for each in self._applied[table] if each.name not in names)]
         readers = {self._projects.get(source.name) for source in sources}
         # A source can also read what another project writes: its predictions or its dead letters.
-        written = [limit for project, limit in logs.items() if project not in readers]
+        writer_limits = [limit for project, limit in logs.items() if project not in readers]
         if table.endswith(DEAD_LETTERS):
             writers = self._applied[table.removesuffix(DEAD_LETTERS)]
-            written += [Limit() for each in writers if self._projects[each.name] not in readers]
-        return _longest([*map(_limit, sources), *written])
+            writer_limits += [
+                Limit() for each in writers if self._projects[each.name] not in readers
+            ]
+        return _longest([*map(_limit, sources), *writer_limits])
 
 
 def _limit(source: Source) -> Limit:

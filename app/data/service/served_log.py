@@ -28,13 +28,13 @@ from tondo.training.package import Package, load_package
 from tondo.training.package.towers import SIDES
 
 Version = tuple[str, int]
-"""Family and number."""
+"""A model version: its family name and version number."""
 ANSWERED = Condition("arm", "!=", SHADOW)
-"""The rows that a client got as an answer."""
+"""Selects the predictions that were returned to a client, excluding shadow traffic."""
 _COMPUTED = pa.array(["none", "stale"])
 """Substitutes whose values can be recomputed: a stale value is correct for its position."""
 MOST_ROWS = 200_000
-"""Of more rows, parts are read that are spread over their time."""
+"""Logs with more rows than this are sampled evenly over time."""
 _PARTS = 50
 
 
@@ -43,15 +43,15 @@ def served_versions(lake: Lake, service: str) -> list[Version]:
     versions: set[Version] = set()
     names = [service, *(f"{service}.{side}" for side in SIDES)]
     for table in _logs(lake):
-        log, of_service = LakeEvents(lake, table), [Condition("service", "in", names)]
-        for rows in log.pieces(log.latest(), ["family", "version"], of_service):
+        log, service_filter = LakeEvents(lake, table), [Condition("service", "in", names)]
+        for rows in log.pieces(log.latest(), ["family", "version"], service_filter):
             distinct = rows.group_by(rows.column_names).aggregate([])
             versions |= {(row["family"], row["version"]) for row in distinct.to_pylist()}
     return sorted(versions)
 
 
 def may_have_answered(lake: KeptLake, family: str) -> Callable[[int], bool]:
-    """Whether answers of a version may be in the log of its family, by the log's statistics."""
+    """Returns a predicate for whether a version may be in the log, based on file statistics."""
     tables = tables_of(lake, table_name(family))
     spans = [span for table in tables for span in lake.spans(table, "version")]
     return lambda version: any(span.least <= version <= span.most for span in spans)
@@ -84,9 +84,9 @@ def package_behind(store: ArtifactStore, gallery: Gallery, version: Version) -> 
 
 
 def logged_rows(lake: KeptLake, plan: ServicePlan, versions: Collection[Version]) -> Logged | None:
-    """The logged rows of a service that these versions answered; None if there are none.
+    """Returns a service's logged rows that these versions served, or None.
 
-    Of each log with more than ``MOST_ROWS``, it reads a part that is spread over the time.
+    Large logs are sampled evenly over time.
     """
     logs = (_logged(lake, table, plan, versions) for table in _logs(lake))
     parts = [log for log in logs if log is not None]
@@ -102,7 +102,7 @@ def logged_rows(lake: KeptLake, plan: ServicePlan, versions: Collection[Version]
 
 
 def spread(spans: Sequence[Span], window: tuple[int, int]) -> Iterator[tuple[int, int]]:
-    """The window, or parts of it that have about the most rows that are read."""
+    """Yields the whole window, or evenly spaced slices if it has too many rows."""
     start, end = window
     rows = sum(span.rows for span in spans if span.least < end and span.most >= start)
     if rows <= MOST_ROWS:
@@ -110,24 +110,24 @@ def spread(spans: Sequence[Span], window: tuple[int, int]) -> Iterator[tuple[int
         return
     step = (end - start) / _PARTS
     for number in range(_PARTS):
-        first = start + int(number * step)
-        yield first, first + max(int(step * MOST_ROWS / rows), 1)
+        slice_start = start + int(number * step)
+        yield slice_start, slice_start + max(int(step * MOST_ROWS / rows), 1)
 
 
 def answered_by(rows: pa.Table, versions: Collection[Version]) -> pa.Table:
-    """The rows of a log that these versions answered."""
-    chosen = pa.chunked_array([np.zeros(rows.num_rows, dtype=bool)])
+    """Filters log rows to the predictions served by these versions."""
+    mask = pa.chunked_array([np.zeros(rows.num_rows, dtype=bool)])
     for family, version in versions:
         is_family = pc.equal(rows.column("family"), family)
         is_version = pc.equal(rows.column("version"), version)
-        chosen = pc.or_(chosen, pc.and_(is_family, is_version))
-    return rows.filter(chosen)
+        mask = pc.or_(mask, pc.and_(is_family, is_version))
+    return rows.filter(mask)
 
 
 def rows_of_request(lake: Lake, request: str, *where: Condition) -> Iterator[pa.Table]:
-    """The logged rows of a request, from each table that has some.
+    """Yields a request's logged rows, one table at a time.
 
-    ``request`` may also name one of them, as in ``ID/1``.
+    ``request`` may also be a row id, such as ``ID/1``.
     """
     ids = [request, request.rpartition("/")[0]]
     for table in _logs(lake):
@@ -137,7 +137,7 @@ def rows_of_request(lake: Lake, request: str, *where: Condition) -> Iterator[pa.
 
 
 def log_rows(lake: KeptLake, plan: ServicePlan) -> int:
-    """How many rows the logs with a service's features have."""
+    """Counts the rows in the prediction logs that contain a service's features."""
     outputs = {output.column for output in plan.outputs}
     tables = [table for table in _logs(lake) if outputs <= set(lake.describe(table).schema.names)]
     return sum(span.rows for table in tables for span in lake.spans(table, "at"))
@@ -157,20 +157,20 @@ def _logged(
     spans = lake.spans(table, "at")
     if not spans:
         return None
-    whole = min(span.least for span in spans), max(span.most for span in spans) + 1
-    of_service = Condition("service", "==", plan.name)
+    window = min(span.least for span in spans), max(span.most for span in spans) + 1
+    service_filter = Condition("service", "==", plan.name)
     parts = [
         lake.scan(
-            table, where=[of_service, Condition("at", ">=", start), Condition("at", "<", end)]
+            table, where=[service_filter, Condition("at", ">=", start), Condition("at", "<", end)]
         )
-        for start, end in spread(spans, whole)
+        for start, end in spread(spans, window)
     ]
     rows = answered_by(pa.concat_tables(parts), versions)
     return as_logged(rows, plan) if rows.num_rows else None
 
 
 def as_logged(rows: pa.Table, plan: ServicePlan) -> Logged:
-    """Rows of the prediction log as they were served by a plan."""
+    """Extracts a plan's spine, served values and positions from prediction log rows."""
     features = [name for name in rows.column_names if name not in fixed_columns()]
     positions = [orjson.loads(text) for text in rows.column("positions").to_pylist()]
     outputs = [output.column for output in plan.outputs]
@@ -205,10 +205,10 @@ def _position(data: Mapping[str, Any] | None) -> Position:
     return Position(data["version"], data["cut"], tuple(data["offsets"]))
 
 
-def _checked(rows: pa.Table, place: int) -> Any:
-    computed = pc.not_equal(pc.list_element(rows.column("states"), place), "error")
-    is_own = pc.is_in(pc.list_element(rows.column("substitutes"), place), _COMPUTED)
-    return np.asarray(pc.and_(computed, is_own).to_numpy())
+def _checked(rows: pa.Table, index: int) -> Any:
+    computed = pc.not_equal(pc.list_element(rows.column("states"), index), "error")
+    is_recomputable = pc.is_in(pc.list_element(rows.column("substitutes"), index), _COMPUTED)
+    return np.asarray(pc.and_(computed, is_recomputable).to_numpy())
 
 
 FamilyFilter = Callable[[str], bool]
@@ -216,18 +216,18 @@ FamilyFilter = Callable[[str], bool]
 
 
 def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
-    """The one row of the prediction log, see ``explain``. Raises NotFound.
+    """Finds a request's row in the prediction log. Raises NotFound.
 
-    Clients choose request ids, so several projects can have the same one.
+    Clients choose request ids, so an id may occur in several projects.
     """
     for rows in rows_of_request(lake, request, ANSWERED):
         matches = rows.filter(pc.equal(request_ids(rows), request))
         if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
             return matches.slice(0, 1)
     raise NotFound(
-        f"there is no request {request!r} in the prediction log",
-        "Use the request_id of an answer. It is in the log after some seconds, unless log_rate in "
-        "the settings leaves it out, the client supplied the features, or a constant answered.",
+        f"request {request!r} not found in the prediction log",
+        "Use the request_id from a response. Requests are logged after a few seconds, unless "
+        "log_rate skips them, the client supplied the features, or a constant was returned.",
     )
 
 

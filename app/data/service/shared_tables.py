@@ -1,4 +1,4 @@
-"""The other sources that read the lake table into which a source loads."""
+"""Finds other sources that share a source's lake table."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.features.definitions.views import FeatureView
 
 
 def other_readers(platform: Platform, source: Source) -> dict[str, str]:
-    """For each column that other applied sources read from its table, these sources in words.
+    """Maps each column of a source's table to the other sources and views that read it.
 
     A source without a schema reads the columns that it and its views name.
     """

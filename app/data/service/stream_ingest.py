@@ -1,4 +1,4 @@
-"""Ingests files through a stream: into its event log, and from there online and into the lake."""
+"""Ingests files through a stream's event log into the online store and the lake."""
 
 from __future__ import annotations
 
@@ -46,29 +46,29 @@ def ingest_stream(
     """Appends files to the source's event log and waits until their rows are in the lake.
 
     The cluster's workers process them if it is up, else this process does. Raises BadInput for a
-    source without a stream, Conflict if the quota has no room, and the errors of ``append_files``.
+    source without a stream, Conflict if the quota is exceeded, and the errors of ``append_files``.
     """
     from tondo.features.stream.intake import append_files
 
     if source.stream is None:
-        raise BadInput(f"source {source.name!r} has no stream", "Leave out --stream.")
+        raise BadInput(f"source {source.name!r} has no stream", "Remove --stream.")
     check_no_topic(source)
     lake, cluster = platform.lake(), platform.cluster()
-    source, opened, left_out = open_rows(lake, source, files, format, needed)
+    source, typed_files, skipped_columns = open_rows(lake, source, files, format, needed)
     folder = platform.home.log / str(source.stream) / "files"
     admit = StorageQuota.of_resource(platform, "Source", source.name).check_files
     before = _brought_in(platform, source)
-    letters = _letters_snapshot(lake, source)
-    conflicts = [*_conflicts(lake, source, opened)]
+    dead_letter_snapshot = _letters_snapshot(lake, source)
+    conflicts = [*_conflicts(lake, source, typed_files)]
     with closing(_log(platform, source)) as log:
-        written: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
-        done = append_files(
-            written, source, opened, folder, again=again, progress=advance, admit=admit
+        writer: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
+        report = append_files(
+            writer, source, typed_files, folder, again=again, progress=advance, admit=admit
         )
     advance("landing", 0, 0)
     after = _brought_in(platform, source)
     counts = {outcome: after[outcome] - before[outcome] for outcome in OUTCOMES}
-    broken = _broken_rules(lake, source, letters)
+    violations = _broken_rules(lake, source, dead_letter_snapshot)
     has_table = source.table in lake.tables()
     result: IngestResult = {
         "table": source.table,
@@ -78,14 +78,14 @@ def ingest_stream(
         "late": counts["late"],
         "duplicates": counts["duplicates"],
         "snapshot": lake.describe(source.table).snapshot if has_table else None,
-        "nothingToDo": not done.rows,
-        "skipped": list(done.skipped),
-        "ignored": list(left_out),
-        "leftOut": dict(left_out),
-        "remarks": [*done.remarks, *(conflicts if done.rows else ())],
+        "nothingToDo": not report.rows,
+        "skipped": list(report.skipped),
+        "ignored": list(skipped_columns),
+        "leftOut": dict(skipped_columns),
+        "remarks": [*report.remarks, *(conflicts if report.rows else ())],
     }
-    if broken:
-        result["brokenRules"] = broken
+    if violations:
+        result["brokenRules"] = violations
     return result
 
 
@@ -99,17 +99,17 @@ def _conflicts(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterat
         tables = (table for file in copies for table in file.tables())
         return (table.filter(table.column(source.event_time).is_valid()) for table in tables)
 
-    found = conflicts_in(read, source, source.id_columns)
-    yield from conflict_remark(found, source.id_columns, "the first one in the log")
+    conflicts = conflicts_in(read, source, source.id_columns)
+    yield from conflict_remark(conflicts, source.id_columns, "the first one in the log")
     if source.table in lake.tables() and not lake.describe(source.table).spec.lacking(
         source_table(source)
     ):
-        with known_rows(lake, source) as known:
-            count = sum(known.split(table)[1].num_rows for table in read())
+        with known_rows(lake, source) as stored_rows:
+            count = sum(stored_rows.split(table)[1].num_rows for table in read())
         if count:
             yield (
                 f"the values of {rows_text(count)} differ from the stored row with the same "
-                f"{', '.join(source.id_columns)}. Of these duplicates, the stored rows still count"
+                f"{', '.join(source.id_columns)}. The stored rows take precedence"
             )
 
 
@@ -119,7 +119,7 @@ def _letters_snapshot(lake: Lake, source: Source) -> int | None:
 
 
 def _broken_rules(lake: Lake, source: Source, since: int | None) -> dict[str, int]:
-    """How many events each rule has rejected since a snapshot of the dead letters."""
+    """Counts the events that each rule rejected since a dead-letter table snapshot."""
     latest = _letters_snapshot(lake, source)
     if latest is None or source.expect is None or source.keeps_unexpected:
         return {}
@@ -146,7 +146,7 @@ class ForwardedLog:
 
 
 def _brought_in(platform: Platform, source: Source) -> dict[str, int]:
-    """Lands everything in the log in the lake; returns all its events, counted by outcome."""
+    """Flushes the event log to the lake, and returns the total event counts by outcome."""
     cluster, stats = platform.cluster(), list[Mapping[str, Any]]()
     if cluster is None:
         for processor, end in processors_here(platform, source):

@@ -24,10 +24,10 @@ from tondo.features.reading.table import TypedRows
 
 @dataclass(frozen=True, slots=True)
 class Sync:
-    """What to do with the files.
+    """The planned action for a source's files.
 
-    ``add`` skips those that are loaded, ``update`` loads all as a change of facts, and ``replace``
-    puts their rows in place of the table's.
+    ``add`` loads only new files, ``update`` loads all files as changed facts, and ``replace``
+    overwrites the table.
     """
 
     action: Literal["nothing", "add", "update", "replace"]
@@ -37,7 +37,7 @@ class Sync:
 def plan_sync(
     lake: Lake, screen: Screen, files: Sequence[TypedRows], command: str, *, has_keys: bool
 ) -> Sync:
-    """Compares all files of a source with its table. ``command`` is the one that ingests them.
+    """Compares a source's files with its table. ``command`` is the ingest command for hints.
 
     ``has_keys`` says that views read the source by key. Raises Conflict if rows would count twice,
     or corrections would be lost.
@@ -79,7 +79,7 @@ def _updated(source: Source, command: str) -> str:
     return (
         f"The files of {source.name} have changed, or other rows were loaded after them. Features "
         "use the files' values from now on, and keep keys that the files lack. "
-        f"A model that learns from {source.table} gets both the old "
+        f"A model trained on {source.table} gets both the old "
         f"and the new rows. If the files correct the earlier ones: {command} --replace all"
     )
 
@@ -99,7 +99,7 @@ def _losing(difference: Comparison) -> str:
 
 
 def _ambiguous(source: Source, difference: Comparison, command: str, again: bool) -> Conflict:
-    cost = "the stored row wins where ids are equal"
+    cost = "the stored row wins if ids match"
     if not source.event_id:
         cost = f"{rows_text(difference.repeated)} will count twice"
     return Conflict(

@@ -23,7 +23,7 @@ from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 
 def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
-    """Whether a table has the events, dead letters or predictions of the caller's projects."""
+    """Returns a predicate for whether a table belongs to one of the caller's projects."""
     if who.may(Role.VIEWER, EVERYWHERE):
         return lambda table: True
     with platform.catalog() as catalog:
@@ -52,13 +52,13 @@ def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
 
 
 def _declared_tables(resources: Iterable[Resource]) -> set[str]:
-    """The tables of all sources, and those of their dead letters."""
+    """Returns every source's table and dead-letter table."""
     tables = (each.spec["definition"]["table"] for each in resources if each.kind == "Source")
     return {table + suffix for table in tables for suffix in ("", DEAD_LETTERS)}
 
 
 def mark_set(platform: Platform, who: Identity, id: str) -> None:
-    """Records that a training set was made in the project that the caller works in."""
+    """Records the caller's current project as a creator of a training set."""
     project = of_caller(platform, who).project
     with platform.catalog() as catalog:
         is_known = catalog.find("Project", project) is not None
@@ -77,13 +77,13 @@ def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
         return sets
     with platform.catalog() as catalog:
         resources = catalog.resources(*DEFINITIONS, "Project")
-    reach, trained = Reach(resources), _trained_on(platform)
+    reach, projects_by_set = Reach(resources), _trained_on(platform)
 
-    def is_visible(each: TrainingSet) -> bool:
-        views = [f"FeatureView/{part['view']['name']}" for part in each.plan["views"]]
-        projects = projects_that_made(Path(each.folder)) | trained[each.id] or _sole_reader(
-            reach, resources, each, views
-        )
+    def is_visible(training_set: TrainingSet) -> bool:
+        views = [f"FeatureView/{part['view']['name']}" for part in training_set.plan["views"]]
+        projects = projects_that_made(Path(training_set.folder)) | projects_by_set[
+            training_set.id
+        ] or _sole_reader(reach, resources, training_set, views)
         is_readable = all(who.may(role, project) for role, project in reach.reading(views))
         return is_readable and any(who.may(Role.VIEWER, project) for project in projects)
 
@@ -91,20 +91,20 @@ def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
 
 
 def visible_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
-    """One of ``visible_sets`` by the first characters of its id. Raises NotFound or BadInput."""
+    """Finds a training set visible to the caller by id prefix. Raises NotFound or BadInput."""
     if who.may(Role.VIEWER, EVERYWHERE):
         return find_set(platform.home, id)
     matching = [each for each in visible_sets(platform, who) if id and each.id.startswith(id)]
     if len(matching) > 1:
-        what = f"{len(matching)} training sets begin with {id}"
-        raise BadInput(what, "Write more characters of the id.")
+        message = f"{len(matching)} training set ids start with {id}"
+        raise BadInput(message, "Use a longer prefix.")
     if not matching:
         raise NotFound(f"training set {id!r} not found", "List them: tondo sets list")
     return matching[0]
 
 
 def _trained_on(platform: Platform) -> defaultdict[str, set[str]]:
-    """The projects with a model version from each training set."""
+    """Maps each training set to the projects that trained a model on it."""
     families, projects = families_in(platform), defaultdict[str, set[str]](set)
     with platform.gallery() as gallery:
         for version in gallery.list():

@@ -1,4 +1,4 @@
-"""Search texts: matching, ranking, and correction of misspelled words."""
+"""Search queries: matching, ranking and spelling correction."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _PLACES = ("name", "labels", "about", "made_of")
 
 @dataclass(frozen=True, slots=True)
 class SearchText:
-    """A search text; its words match in any place and order."""
+    """A search query. Its words can match in any field and in any order."""
 
     text: str
 
@@ -24,9 +24,9 @@ class SearchText:
 
     def values(self) -> dict[str, str]:
         """The SQL parameters of ``condition`` and ``order``."""
-        named = {f"word{number}": word for number, word in enumerate(self.words)}
+        parameters = {f"word{number}": word for number, word in enumerate(self.words)}
         text = "_".join(self.words)
-        return {**named, "text": text, "as_view": f"{text}:", "as_feature": f":{text}"}
+        return {**parameters, "text": text, "as_view": f"{text}:", "as_feature": f":{text}"}
 
     def condition(self) -> str:
         """The SQL condition for features that contain every word."""
@@ -40,34 +40,37 @@ class SearchText:
         rank before matches in tags, in the description, and in the definition.
         """
         feature = "substr(name, -length(:as_feature)) = :as_feature"
-        named = f"name = :text OR instr(name, :as_view) = 1 OR {feature}"
-        begun = "instr(name, :text) = 1 OR instr(name, :as_feature)"
-        merits = " + ".join(map(_merit, range(len(self.words)))) or "NULL"
-        return (
-            f"CASE WHEN {named} THEN 0 WHEN {begun} THEN 1 ELSE 2 END, {merits}, deprecated, name"
-        )
+        exact_match = f"name = :text OR instr(name, :as_view) = 1 OR {feature}"
+        prefix_match = "instr(name, :text) = 1 OR instr(name, :as_feature)"
+        ranks = " + ".join(map(_merit, range(len(self.words)))) or "NULL"
+        name_rank = f"CASE WHEN {exact_match} THEN 0 WHEN {prefix_match} THEN 1 ELSE 2 END"
+        return f"{name_rank}, {ranks}, deprecated, name"
 
 
 def _merit(number: int) -> str:
-    cases = (f"WHEN instr({place}, :word{number}) THEN {i}" for i, place in enumerate(_PLACES))
+    cases = (f"WHEN instr({column}, :word{number}) THEN {i}" for i, column in enumerate(_PLACES))
     return f"CASE {' '.join(cases)} END"
 
 
 def words_in(*texts: str) -> set[str]:
-    """The single words of texts, which underscores separate too."""
+    """Splits strings into distinct words, treating underscores as separators."""
     return {word for text in texts for word in _WORD.findall(text)}
 
 
 def meant(
-    search: SearchText, holds: Callable[[str], bool], words: Callable[[int], Iterable[str]]
+    search: SearchText, is_indexed: Callable[[str], bool], words: Callable[[int], Iterable[str]]
 ) -> SearchText | None:
-    """The text with each unknown word replaced by the nearest known one; None if there is none."""
+    """Returns the query with misspelled words corrected, or None if there is no suggestion."""
 
-    def corrected(match: re.Match[str]) -> str:
+    def correct(match: re.Match[str]) -> str:
         word = match[0]
-        near = [word] if holds(word) else get_close_matches(word, words(len(word)), n=1, cutoff=0.7)
-        return near[0] if near else "\n"
+        candidates = (
+            [word]
+            if is_indexed(word)
+            else get_close_matches(word, words(len(word)), n=1, cutoff=0.7)
+        )
+        return candidates[0] if candidates else "\n"
 
-    before = search.text.lower()
-    text = _WORD.sub(corrected, before)
-    return None if "\n" in text or text == before else SearchText(text)
+    original = search.text.lower()
+    text = _WORD.sub(correct, original)
+    return None if "\n" in text or text == original else SearchText(text)

@@ -29,7 +29,7 @@ _NAMED = ("FeatureService", "FeatureView", "RequestView", "Source")
 """The kinds that a plain name may refer to, in order of preference."""
 
 
-def describe(known: Discovery, ref: str) -> Description:
+def describe(discovery: Discovery, ref: str) -> Description:
     """Describes a service, view, ``view:feature``, source, column or model.
 
     A column is written ``source.column`` or ``table.column``. The result lists the services, models
@@ -37,59 +37,61 @@ def describe(known: Discovery, ref: str) -> Description:
     """
     name, colon, feature = ref.partition(":")
     if colon:
-        return describe_feature(known, name, feature)
-    addresses = set(known.index.addresses())
+        return describe_feature(discovery, name, feature)
+    addresses = set(discovery.index.addresses())
     if f"ModelFamily/{ref}" in addresses:
-        return _model(known, ref)
+        return _model(discovery, ref)
     address = next((a for kind in _NAMED if (a := f"{kind}/{name}") in addresses), None)
     if address is None and "." in ref:
-        return _column(known, ref)
+        return _column(discovery, ref)
     if address is None:
         names = [a.split("/")[1] for a in addresses if a.split("/")[0] in _NAMED]
         hint = did_you_mean(name, names, "views, services and sources")
-        raise NotFound(f"there is no view, service or source {name!r}", hint)
-    library = known.library([address])
+        raise NotFound(f"view, service or source {name!r} not found", hint)
+    library = discovery.library([address])
     if address.startswith("FeatureService/"):
-        return _service(known, library, library.service(name))
+        return _service(discovery, library, library.service(name))
     if address.startswith("Source/"):
-        return _source(known, library, name)
-    return _view(known, library, library.any_view(name))
+        return _source(discovery, library, name)
+    return _view(discovery, library, library.any_view(name))
 
 
-def describe_view(known: Discovery, name: str) -> ViewDescription:
-    """Describes a view, also if a service has the same name. Raises NotFound with a hint."""
-    library = _with_view(known, name)
-    return _view(known, library, library.any_view(name))
+def describe_view(discovery: Discovery, name: str) -> ViewDescription:
+    """Describes a view, even if a service has the same name. Raises NotFound with a hint."""
+    library = _with_view(discovery, name)
+    return _view(discovery, library, library.any_view(name))
 
 
-def describe_feature(known: Discovery, view: str, feature: str) -> FeatureDescription:
+def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDescription:
     """Describes a feature of a view, ignoring any ``@fingerprint``. Raises NotFound with a hint."""
     view = view.partition("@")[0]
-    library = _with_view(known, view)
+    library = _with_view(discovery, view)
     definition = library.any_view(view)
     rows = rows_of(library, definition)
     row = next((row for row in rows if row["feature"] == feature), None)
     if row is None:
         hint = did_you_mean(feature, [row["feature"] for row in rows], "features")
         raise NotFound(f"{view} has no feature {feature!r}", hint)
-    thing = f"feature/{view}:{feature}"
+    node = f"feature/{view}:{feature}"
     return {
         **row,
         "fingerprint": definition.fingerprint,
-        "madeOf": made_of(known, thing),
-        "features": _features(known.index.readers(thing)),
-        **used_by(known, [thing]),
+        "madeOf": made_of(discovery, node),
+        "features": _features(discovery.index.readers(node)),
+        **used_by(discovery, [node]),
     }
 
 
-def _with_view(known: Discovery, view: str) -> Library:
-    addresses = [a for a in (f"FeatureView/{view}", f"RequestView/{view}") if known.index.has(a)]
+def _with_view(discovery: Discovery, view: str) -> Library:
+    addresses = [
+        a for a in (f"FeatureView/{view}", f"RequestView/{view}") if discovery.index.has(a)
+    ]
     if not addresses:
         views = [
-            a.split("/")[1] for a in known.index.addresses() if a.split("/")[0].endswith("View")
+            a.split("/")[1] for a in discovery.index.addresses() if a.split("/")[0].endswith("View")
         ]
-        raise NotFound(f"there is no view {view!r}", did_you_mean(view, views, "views"))
-    return known.library(addresses)
+        raise NotFound(f"view {view!r} not found", did_you_mean(view, views, "views"))
+    return discovery.library(addresses)
 
 
 def _inputs(view: FeatureView | RequestView) -> ViewInputs:
@@ -104,7 +106,9 @@ def _inputs(view: FeatureView | RequestView) -> ViewInputs:
     }
 
 
-def _view(known: Discovery, library: Library, view: FeatureView | RequestView) -> ViewDescription:
+def _view(
+    discovery: Discovery, library: Library, view: FeatureView | RequestView
+) -> ViewDescription:
     rows = rows_of(library, view)
     return {
         "view": view.name,
@@ -115,15 +119,15 @@ def _view(known: Discovery, library: Library, view: FeatureView | RequestView) -
         "tags": list(view.tags),
         **_inputs(view),
         "features": rows,
-        **used_by(known, [f"feature/{row['ref']}" for row in rows]),
+        **used_by(discovery, [f"feature/{row['ref']}" for row in rows]),
     }
 
 
-def _service(known: Discovery, library: Library, service: FeatureService) -> ServiceDescription:
+def _service(discovery: Discovery, library: Library, service: FeatureService) -> ServiceDescription:
     from tondo.features.definitions.library import resolve
 
-    plan, thing = resolve(library, service), f"service/{service.name}"
-    users = used_by(known, [thing])
+    plan, node = resolve(library, service), f"service/{service.name}"
+    users = used_by(discovery, [node])
     return {
         "service": service.name,
         "owner": service.owner,
@@ -136,13 +140,13 @@ def _service(known: Discovery, library: Library, service: FeatureService) -> Ser
         "keys": dict(plan.key_columns),
         "request": dict(plan.request_columns),
         "features": [{"column": o.column, "ref": o.ref, "dtype": o.dtype} for o in plan.outputs],
-        "madeOf": made_of(known, thing),
+        "madeOf": made_of(discovery, node),
         "models": users["models"],
         "deployments": users["deployments"],
     }
 
 
-def _source(known: Discovery, library: Library, name: str) -> SourceDescription:
+def _source(discovery: Discovery, library: Library, name: str) -> SourceDescription:
     source = library.source(name)
     schema = source.schema or {}
     return {
@@ -152,15 +156,15 @@ def _source(known: Discovery, library: Library, name: str) -> SourceDescription:
         "owner": source.owner,
         "description": source.description,
         "columns": dict(schema),
-        **_readers(known, [f"column/{name}.{column}" for column in schema]),
+        **_readers(discovery, [f"column/{name}.{column}" for column in schema]),
     }
 
 
-def _column(known: Discovery, ref: str) -> ColumnDescription:
-    """A column of a source, which may be named by its table, or a field of requests."""
-    place = ref.partition(".")[0]
-    if place == "request":
-        readers = _readers(known, [f"column/{ref}"])
+def _column(discovery: Discovery, ref: str) -> ColumnDescription:
+    """Describes a source column (by source or table name) or a request field."""
+    prefix = ref.partition(".")[0]
+    if prefix == "request":
+        readers = _readers(discovery, [f"column/{ref}"])
         return {
             "column": ref,
             "features": readers["features"],
@@ -168,14 +172,14 @@ def _column(known: Discovery, ref: str) -> ColumnDescription:
             "models": readers["models"],
             "deployments": readers["deployments"],
         }
-    sources = [a.split("/")[1] for a in known.index.addresses() if a.startswith("Source/")]
-    column = _column_in(known, [place], ref) if place in sources else None
+    sources = [a.split("/")[1] for a in discovery.index.addresses() if a.startswith("Source/")]
+    column = _column_in(discovery, [prefix], ref) if prefix in sources else None
     if column is None or column[1] not in (column[0].schema or {}):
-        column = _column_in(known, sources, ref) or column
+        column = _column_in(discovery, sources, ref) or column
     if column is None:
-        place = ref.rpartition(".")[0]
-        hint = did_you_mean(place, sources, "sources")
-        raise NotFound(f"{ref!r} is not a column: there is no source {place!r}", hint)
+        prefix = ref.rpartition(".")[0]
+        hint = did_you_mean(prefix, sources, "sources")
+        raise NotFound(f"{ref!r} is not a column: source {prefix!r} not found", hint)
     source, name = column
     schema = source.schema or {}
     if name not in schema:
@@ -185,58 +189,58 @@ def _column(known: Discovery, ref: str) -> ColumnDescription:
         "column": f"{source.name}.{name}",
         "dtype": schema[name],
         "table": source.table,
-        **_readers(known, [f"column/{source.name}.{name}"]),
+        **_readers(discovery, [f"column/{source.name}.{name}"]),
     }
 
 
-def _column_in(known: Discovery, names: Sequence[str], ref: str) -> tuple[Source, str] | None:
+def _column_in(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[Source, str] | None:
     """The source that a reference belongs to, and the column's name; both may contain dots."""
-    sources = known.library([f"Source/{name}" for name in names]).sources()
+    sources = discovery.library([f"Source/{name}" for name in names]).sources()
     columns = [
-        (source, ref.removeprefix(f"{place}."))
+        (source, ref.removeprefix(f"{prefix}."))
         for source in sources
-        for place in (source.name, source.table)
-        if ref.startswith(f"{place}.")
+        for prefix in (source.name, source.table)
+        if ref.startswith(f"{prefix}.")
     ]
     return next((c for c in columns if c[1] in (c[0].schema or {})), next(iter(columns), None))
 
 
-def _model(known: Discovery, family: str) -> ModelInputsDescription:
-    thing = f"model/{family}"
+def _model(discovery: Discovery, family: str) -> ModelInputsDescription:
+    node = f"model/{family}"
     return {
         "model": family,
-        "services": _named("service", known.index.made_of(thing)),
-        "madeOf": made_of(known, thing),
-        "deployments": used_by(known, [thing])["deployments"],
+        "services": _named("service", discovery.index.made_of(node)),
+        "madeOf": made_of(discovery, node),
+        "deployments": used_by(discovery, [node])["deployments"],
     }
 
 
-def _readers(known: Discovery, things: Sequence[str]) -> ColumnReaders:
-    """The features that read any of the things, and their users."""
-    readers = {reader for thing in things for reader in known.index.readers(thing)}
-    users: DefinitionUsers = used_by(known, things)
+def _readers(discovery: Discovery, nodes: Sequence[str]) -> ColumnReaders:
+    """Returns the features that read any of the lineage nodes, and their users."""
+    readers = {reader for node in nodes for reader in discovery.index.readers(node)}
+    users: DefinitionUsers = used_by(discovery, nodes)
     return {"features": _features(readers), **users}
 
 
-def made_of(known: Discovery, thing: str) -> list[str]:
-    """The source columns and request fields that a thing depends on, as ``source.column``."""
-    return _named("column", known.index.made_of(thing))
+def made_of(discovery: Discovery, node: str) -> list[str]:
+    """Returns the columns and request fields upstream of a node, as ``source.column``."""
+    return _named("column", discovery.index.made_of(node))
 
 
-def used_by(known: Discovery, things: Iterable[str]) -> FeatureUsage:
-    """Services, models and deployments that depend on any of the things."""
-    readers = {reader for thing in things for reader in known.index.readers(thing)}
+def used_by(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage:
+    """Returns the services, models and deployments downstream of any of the nodes."""
+    readers = {reader for node in nodes for reader in discovery.index.readers(node)}
     return {
         "services": _named("service", readers),
         "models": _named("model", readers),
-        "deployments": known.deployed(_named("deployment", readers)),
+        "deployments": discovery.deployed(_named("deployment", readers)),
     }
 
 
-def _features(things: Iterable[str]) -> list[str]:
+def _features(nodes: Iterable[str]) -> list[str]:
     """Single features, without the ``view:*`` entries that group them."""
-    return [name for name in _named("feature", things) if not name.endswith(":*")]
+    return [name for name in _named("feature", nodes) if not name.endswith(":*")]
 
 
-def _named(kind: str, things: Iterable[str]) -> list[str]:
-    return sorted(t.removeprefix(f"{kind}/") for t in things if t.startswith(f"{kind}/"))
+def _named(kind: str, nodes: Iterable[str]) -> list[str]:
+    return sorted(t.removeprefix(f"{kind}/") for t in nodes if t.startswith(f"{kind}/"))

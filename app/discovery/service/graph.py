@@ -1,4 +1,4 @@
-"""Lineage as a graph: everything that a thing is made of, and everything that depends on it."""
+"""Builds the lineage graph of a node's upstream and downstream dependencies."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.app.discovery.service.index import FeatureIndex
 from tondo.app.errors import NotFound
 
 _KINDS = ("column", "feature", "service", "model", "deployment")
-"""In the order in which data flows."""
+"""The node kinds, from upstream to downstream."""
 _KIND_OF = {
     "source": "Source",
     "service": "FeatureService",
@@ -20,41 +20,44 @@ _KIND_OF = {
 }
 
 
-def graph_of(index: FeatureIndex, thing: str, is_seen: Callable[[str], bool]) -> LineageGraph:
-    """The things around one, each with its ``depth``, and the ``links`` along which data flows.
+def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) -> LineageGraph:
+    """Returns the lineage graph around a node, which is named ``kind/name``.
 
-    ``thing`` is named as in ``lineage``. ``hidden`` counts what may not be seen. Raises NotFound
-    for a thing that does not exist or may not be seen.
+    ``hidden`` counts the nodes that the caller cannot access. Raises NotFound if the node itself is
+    missing or hidden.
     """
-    around = {thing, *index.made_of(thing), *index.readers(thing)}
-    if len(around) == 1 or not is_seen(thing):
+    related = {root, *index.made_of(root), *index.readers(root)}
+    if len(related) == 1 or not is_visible(root):
         raise NotFound(
-            f'"{thing}" not found',
-            "Name a thing as feature/VIEW:FEATURE or column/SOURCE.COLUMN.",
+            f'"{root}" not found',
+            "Use the format feature/VIEW:FEATURE or column/SOURCE.COLUMN.",
         )
-    inputs = _without_groups(index.reads_among(around))
-    shown = {each for each in around if not _is_group(each)}
-    seen = {each for each in shown if is_seen(each)}
+    inputs = _without_groups(index.reads_among(related))
+    nodes = {node for node in related if not _is_group(node)}
+    visible = {node for node in nodes if is_visible(node)}
     links = [
-        (read, reader) for reader in sorted(seen) for read in sorted(inputs(reader)) if read in seen
+        (read, reader)
+        for reader in sorted(visible)
+        for read in sorted(inputs(reader))
+        if read in visible
     ]
-    linked = {each for link in links for each in link} | ({thing} & seen)
+    linked = {node for link in links for node in link} | ({root} & visible)
     depths = _depths(linked, links)
     return {
-        "of": thing,
+        "of": root,
         "things": [
-            {"thing": each, "kind": kind, "name": name, "depth": depths[each]}
-            for each in sorted(linked, key=lambda each: (depths[each], each))
-            for kind, _, name in [each.partition("/")]
+            {"thing": node, "kind": kind, "name": name, "depth": depths[node]}
+            for node in sorted(linked, key=lambda node: (depths[node], node))
+            for kind, _, name in [node.partition("/")]
         ],
         "links": [{"from": read, "to": reader} for read, reader in links],
-        "hidden": len(shown) - len(seen),
+        "hidden": len(nodes) - len(visible),
     }
 
 
-def addresses_of(thing: str) -> tuple[str, ...]:
-    """The resources that a thing may belong to, likeliest first; none for request fields."""
-    kind, _, name = thing.partition("/")
+def addresses_of(node: str) -> tuple[str, ...]:
+    """Returns the resources that may own a node, most likely first; none for request fields."""
+    kind, _, name = node.partition("/")
     if kind == "feature":
         view = name.partition(":")[0]
         return f"FeatureView/{view}", f"RequestView/{view}"
@@ -65,45 +68,45 @@ def addresses_of(thing: str) -> tuple[str, ...]:
     return (f"{_KIND_OF.get(kind, kind)}/{name}",)
 
 
-def _is_group(thing: str) -> bool:
-    """Whether a name stands for several things: a whole view, or its keys and times."""
-    return thing.endswith(":*") or thing.startswith("events/")
+def _is_group(node: str) -> bool:
+    """Checks whether a node is a group: a whole view, or its key and time columns."""
+    return node.endswith(":*") or node.startswith("events/")
 
 
 def _without_groups(reads: list[tuple[str, str]]) -> Callable[[str], frozenset[str]]:
-    """The inputs of each thing; those of a view count for who reads the view.
+    """Returns a lookup of a node's inputs, with whole views expanded to their features.
 
-    Keys and times are left out, because every feature needs them.
+    Key and time columns are omitted, because every feature needs them.
     """
-    known = defaultdict(list)
+    direct_inputs = defaultdict(list)
     for reader, read in reads:
         if not read.startswith("events/"):
-            known[reader].append(read)
+            direct_inputs[reader].append(read)
 
-    def inputs(thing: str) -> Iterator[str]:
-        for read in known[thing]:
+    def inputs(node: str) -> Iterator[str]:
+        for read in direct_inputs[node]:
             if _is_group(read):
                 yield from inputs(read)
             else:
                 yield read
 
-    return lambda thing: frozenset(inputs(thing))
+    return lambda node: frozenset(inputs(node))
 
 
-def _depths(things: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
-    """How far each thing is from the columns; all of one kind but features are equally far."""
+def _depths(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
+    """Assigns each node a layer. Nodes of one kind share a layer, except derived features."""
     inputs = defaultdict(list)
     for read, reader in links:
         inputs[reader].append(read)
 
     @cache
-    def steps(thing: str) -> int:
-        """The longest way from a feature to one that reads columns only."""
-        return max((1 + steps(e) for e in inputs[thing] if e.startswith("feature/")), default=0)
+    def steps(feature: str) -> int:
+        """Returns the length of the longest chain of features upstream of a feature."""
+        return max((1 + steps(e) for e in inputs[feature] if e.startswith("feature/")), default=0)
 
-    kinds = {each: _KINDS.index(each.partition("/")[0]) for each in things}
-    deepest = max((steps(each) for each, kind in kinds.items() if kind == 1), default=0)
+    kinds = {node: _KINDS.index(node.partition("/")[0]) for node in nodes}
+    deepest = max((steps(node) for node, kind in kinds.items() if kind == 1), default=0)
     return {
-        each: kind + (steps(each) if kind == 1 else deepest if kind > 1 else 0)
-        for each, kind in kinds.items()
+        node: kind + (steps(node) if kind == 1 else deepest if kind > 1 else 0)
+        for node, kind in kinds.items()
     }

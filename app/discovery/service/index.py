@@ -61,8 +61,8 @@ class Filters:
 
     def chosen(self) -> dict[str, Any]:
         """The filters that are set, by name."""
-        named = {part.name: getattr(self, part.name) for part in fields(self)}
-        return {name: value for name, value in named.items() if value is not None}
+        values = {part.name: getattr(self, part.name) for part in fields(self)}
+        return {name: value for name, value in values.items() if value is not None}
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class FeatureIndex:
         self._db.close()
 
     def revision(self) -> str:
-        """That of the catalog whose resources are all here; empty if there is none."""
+        """Returns the catalog revision that is fully indexed, or an empty string."""
         row = self._db.execute("SELECT catalog FROM revision").fetchone()
         return row[0] if row else ""
 
@@ -119,23 +119,23 @@ class FeatureIndex:
         offset: int = 0,
         search: SearchText | None = None,
     ) -> Page:
-        """Features that contain every word of a search, best matches first.
+        """Returns a page of matching features, best match first.
 
-        Without one, all of them by view, in definition order; request views come last.
+        Without a search, features are listed by view in definition order, with request views last.
         """
         values = filters.chosen()
-        tests = [f"{name} = :{name}" for name in values if name != "tag"]
+        conditions = [f"{name} = :{name}" for name in values if name != "tag"]
         if "tag" in values:
-            tests.append("instr(char(10) || tags || char(10), char(10) || :tag || char(10))")
+            conditions.append("instr(char(10) || tags || char(10), char(10) || :tag || char(10))")
         order = "address, id"
         if search is not None:
-            tests.append(search.condition())
+            conditions.append(search.condition())
             values, order = {**values, **search.values()}, search.order()
         values |= {"limit": -1 if limit is None else limit, "offset": offset}
-        where = " AND ".join(["1", *tests])
-        chosen = f"SELECT id FROM features WHERE {where} ORDER BY {order}"
-        query = f"SELECT row FROM ({chosen} LIMIT :limit OFFSET :offset) JOIN rows USING (id)"
-        # Parsing all rows as one text takes a third of the time.
+        where = " AND ".join(["1", *conditions])
+        id_query = f"SELECT id FROM features WHERE {where} ORDER BY {order}"
+        query = f"SELECT row FROM ({id_query} LIMIT :limit OFFSET :offset) JOIN rows USING (id)"
+        # Parsing all rows as one JSON array takes a third of the time.
         rows = orjson.loads(b"[%s]" % b",".join(row for (row,) in self._db.execute(query, values)))
         if limit is None and not offset:
             return Page(rows, len(rows))
@@ -148,7 +148,7 @@ class FeatureIndex:
         return [word for (word,) in self._db.execute(query, (length - 2, length + 2))]
 
     def holds(self, word: str) -> bool:
-        """Whether an indexed word contains this one."""
+        """Checks whether ``word`` is a substring of any indexed word."""
         query = "SELECT 1 FROM words WHERE instr(word, ?) LIMIT 1"
         return self._db.execute(query, (word,)).fetchone() is not None
 
@@ -156,7 +156,7 @@ class FeatureIndex:
         """All values of a filter: the owners, tags, entities or sources."""
         column = "tags" if filter == "tag" else filter
         rows = self._db.execute(f"SELECT DISTINCT {column} FROM features")
-        # A feature has several tags, one a line.
+        # Tags are stored one per line.
         return sorted({value for (text,) in rows for value in text.split("\n")} - {""})
 
     def has(self, address: str) -> bool:
@@ -168,35 +168,35 @@ class FeatureIndex:
         """The addresses of all indexed resources, as ``Kind/name``."""
         return [address for (address,) in self._db.execute("SELECT address FROM resources")]
 
-    def readers(self, thing: str) -> list[str]:
-        """Everything that depends on a thing, directly or not, sorted; see ``lineage``."""
-        return self._related(thing, "reader", "read")
+    def readers(self, node: str) -> list[str]:
+        """Returns all lineage nodes downstream of a node, sorted."""
+        return self._related(node, "reader", "read")
 
-    def made_of(self, thing: str) -> list[str]:
-        """Everything that a thing depends on, directly or not, sorted."""
-        return self._related(thing, "read", "reader")
+    def made_of(self, node: str) -> list[str]:
+        """Returns all lineage nodes upstream of a node, sorted."""
+        return self._related(node, "read", "reader")
 
-    def reads_among(self, things: Collection[str]) -> list[tuple[str, str]]:
-        """Which of the things reads which other one directly, sorted."""
+    def reads_among(self, nodes: Collection[str]) -> list[tuple[str, str]]:
+        """Returns the direct (reader, input) edges between the nodes, sorted."""
         query = """
             SELECT DISTINCT reader, read FROM reads
             WHERE reader IN (SELECT value FROM json_each(:things))
                 AND read IN (SELECT value FROM json_each(:things))
             ORDER BY reader, read"""
-        return list(self._db.execute(query, {"things": orjson.dumps(sorted(things)).decode()}))
+        return list(self._db.execute(query, {"things": orjson.dumps(sorted(nodes)).decode()}))
 
-    def _related(self, thing: str, result: str, start: str) -> list[str]:
+    def _related(self, node: str, result: str, start: str) -> list[str]:
         query = f"""
             WITH RECURSIVE found (thing) AS (
                 SELECT :thing UNION
                 SELECT {result} FROM reads JOIN found ON {start} = found.thing)
             SELECT thing FROM found WHERE thing != :thing ORDER BY thing"""
-        return [found for (found,) in self._db.execute(query, {"thing": thing})]
+        return [related for (related,) in self._db.execute(query, {"thing": node})]
 
     def _changed(self, stamps: Stamps) -> list[str]:
-        """New, deleted and changed resources, and then all request views, which read others."""
-        known = dict(self._db.execute("SELECT address, stamp FROM resources"))
-        changed = [a for a in {**known, **stamps} if known.get(a) != stamps.get(a)]
+        """Lists added, deleted and changed resources, plus all request views if any changed."""
+        indexed = dict(self._db.execute("SELECT address, stamp FROM resources"))
+        changed = [a for a in {**indexed, **stamps} if indexed.get(a) != stamps.get(a)]
         if not changed:
             return []
         return sorted({*changed, *(a for a in stamps if a.startswith("RequestView/"))})
@@ -206,9 +206,11 @@ class FeatureIndex:
         rows: list[ListedFeature] = []
         if isinstance(definition, FeatureView | RequestView):
             rows = rows_of(library, library.any_view(definition.name))
-        # An empty stamp makes the next refresh read a view again whose types are not known yet.
-        known = all(row["dtype"] != UNKNOWN for row in rows)
-        self._db.execute("INSERT INTO resources VALUES (?, ?)", (address, stamp if known else ""))
+        # If a view's types are still unknown, an empty stamp makes the next refresh retry it.
+        has_types = all(row["dtype"] != UNKNOWN for row in rows)
+        self._db.execute(
+            "INSERT INTO resources VALUES (?, ?)", (address, stamp if has_types else "")
+        )
         for row in rows:
             texts, tags = _texts(row), "\n".join(row["tags"])
             filters = (row["entity"], row["source"], row["owner"], tags, bool(row["deprecated"]))
@@ -237,15 +239,18 @@ _INSERT = f"INSERT INTO features VALUES (NULL{', ?' * 11})"
 
 
 def _texts(row: ListedFeature) -> tuple[str, str, str, str]:
-    """The searched texts: name, tags, description and definition."""
-    about = (row["description"], row["owner"], row["entity"], row["source"], row["deprecated"])
-    texts = (row["ref"], *map(" ".join, (row["tags"], about, (row["expression"], *row["columns"]))))
+    """Returns a feature's searchable fields: name, tags, description and definition."""
+    metadata = (row["description"], row["owner"], row["entity"], row["source"], row["deprecated"])
+    texts = (
+        row["ref"],
+        *map(" ".join, (row["tags"], metadata, (row["expression"], *row["columns"]))),
+    )
     name, labels, description, made_of = (text.lower() for text in texts)
     return name, labels, description, made_of
 
 
 def _opened(path: Path | None) -> sqlite3.Connection:
-    """The index, whose tables are created, or replaced if another version made them."""
+    """Opens the index database, and recreates its tables if the schema version differs."""
     try:
         db = sqlite3.connect(path or ":memory:", isolation_level=None, timeout=60)
         db.execute(f"PRAGMA mmap_size = {1 << 30}")

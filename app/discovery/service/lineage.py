@@ -21,7 +21,7 @@ from tondo.features.definitions.views import (
 from tondo.features.language.aggregations import Aggregation
 
 Read = tuple[str, str]
-"""A reader and what it reads."""
+"""A lineage edge: (reader, input)."""
 
 
 def reads_of(resource: Resource) -> list[Read]:
@@ -43,17 +43,17 @@ def _view(view: FeatureView | RequestView) -> Iterator[Read]:
     if isinstance(view, FeatureView):
         source = view.source.name
         yield from ((events, f"column/{source}.{column}") for column in view.columns_read({}))
-        for one in view.source.joined_views:
-            names = one.view.features
-            joined |= {joined_column(one.role, name): f"{one.view.name}:{name}" for name in names}
+        for join in view.source.joined_views:
+            names = join.view.features
+            joined |= {joined_column(join.role, name): f"{join.view.name}:{name}" for name in names}
     for name, feature in view.features.items():
         reader = f"feature/{view.name}:{name}"
         yield f"feature/{view.name}:*", reader
         if isinstance(feature, Aggregation):
             yield reader, events
             for column in feature.columns():
-                own = f"column/{source}.{column}"
-                yield reader, f"feature/{joined[column]}" if column in joined else own
+                source_column = f"column/{source}.{column}"
+                yield reader, f"feature/{joined[column]}" if column in joined else source_column
             continue
         for read in feature.names():
             if read.startswith("@"):

@@ -19,31 +19,31 @@ UNKNOWN = "?"
 
 def rows_of(library: Library, view: FeatureView | RequestView) -> list[ListedFeature]:
     """One row per feature of a view, in the order of its definition."""
-    stored, dtypes = view if isinstance(view, FeatureView) else None, _dtypes(library, view)
+    feature_view, dtypes = view if isinstance(view, FeatureView) else None, _dtypes(library, view)
     return [
         {
             "ref": f"{view.name}:{name}",
             "view": view.name,
             "feature": name,
             "dtype": dtypes.get(name, UNKNOWN),
-            "entity": stored.entity.name if stored else REQUEST,
-            "source": stored.source.name if stored else REQUEST,
+            "entity": feature_view.entity.name if feature_view else REQUEST,
+            "source": feature_view.source.name if feature_view else REQUEST,
             "owner": view.owner,
             "expression": written(feature),
             "columns": columns_of(view, feature),
             "window": feature.window if isinstance(feature, Aggregation) else None,
-            "hop": _hop(stored, feature) if stored else None,
-            "ttl": stored.ttl if stored else None,
+            "hop": _hop(feature_view, feature) if feature_view else None,
+            "ttl": feature_view.ttl if feature_view else None,
             "tags": list(view.tags),
             "description": view.description,
-            "deprecated": stored.deprecated if stored else "",
+            "deprecated": feature_view.deprecated if feature_view else "",
         }
         for name, feature in view.features.items()
     ]
 
 
 def columns_of(view: FeatureView | RequestView, feature: Aggregation | Expr) -> list[str]:
-    """The source columns or request fields behind a feature, through others of its view."""
+    """Returns the columns or request fields that a feature reads, directly or indirectly."""
     if isinstance(feature, Aggregation):
         return list(feature.columns())
     if isinstance(view, RequestView):

@@ -22,10 +22,9 @@ from tondo.features.values.naming import did_you_mean
 
 @dataclass(frozen=True, slots=True)
 class Discovery:
-    """An up-to-date index, and functions that load what is behind it.
+    """An up-to-date feature index, with loaders for definitions and deployments.
 
-    ``deployed`` returns the name of each deployment, its model, and the ``version`` that it serves,
-    None while it serves none.
+    ``deployed`` returns each deployment's name, model and serving ``version`` (or None).
     """
 
     index: FeatureIndex
@@ -35,19 +34,19 @@ class Discovery:
 
 @contextmanager
 def applied_features(platform: Platform) -> Iterator[Discovery]:
-    """The applied features, through the index that is stored in the home."""
+    """Opens the home's index of applied features, refreshing it if needed."""
     # Users with read-only access to the home build an index in memory.
     path = platform.home.features_index
-    place = path if os.access(path.parent, os.W_OK) else None
-    with platform.catalog() as catalog, closing(FeatureIndex(place)) as index:
+    index_path = path if os.access(path.parent, os.W_OK) else None
+    with platform.catalog() as catalog, closing(FeatureIndex(index_path)) as index:
 
         def load(addresses: Collection[str]) -> tuple[Sequence[Resource], Library]:
             resources = _with_needs(catalog, addresses)
             library = Library()
             library.remember(*views_in(catalog.replaced("FeatureView")))
             library.add(*definitions_in(resources.values()))
-            filled = platform.with_table_schemas(library)
-            return [resources[address] for address in addresses], filled
+            typed_library = platform.with_table_schemas(library)
+            return [resources[address] for address in addresses], typed_library
 
         revision = catalog.revision()
         if index.revision() != revision:
@@ -61,7 +60,7 @@ def applied_features(platform: Platform) -> Iterator[Discovery]:
 
 @contextmanager
 def features_in(library: Library) -> Iterator[Discovery]:
-    """The definitions of a library that is not applied."""
+    """Builds an in-memory index of a library's definitions, without applying them."""
     resources = {r.address: r for r in map(of_definition, library.definitions())}
     with closing(FeatureIndex(None)) as index:
         stamps = dict.fromkeys(resources, "given")
@@ -70,42 +69,42 @@ def features_in(library: Library) -> Iterator[Discovery]:
 
 
 def search_in(
-    known: Discovery, text: str, filters: Filters, limit: int | None = None, offset: int = 0
+    discovery: Discovery, text: str, filters: Filters, limit: int | None = None, offset: int = 0
 ) -> FeatureMatches:
-    """The features that match, the best first, and how many there are.
+    """Returns the matching features, best match first, and the total count.
 
-    If none match, ``meant`` is the text with its words corrected, and ``remarks`` name the filters
-    whose values no feature has.
+    If nothing matches, ``meant`` suggests a corrected query, or ``remarks`` lists the unknown
+    filter values.
     """
-    index, search = known.index, SearchText(text)
+    index, search = discovery.index, SearchText(text)
     page = index.page(filters, limit, offset, search if text else None)
-    answer: FeatureMatches = {
+    result: FeatureMatches = {
         "features": page.rows,
         "total": page.total,
         "meant": "",
         "remarks": [],
     }
     if page.total:
-        return answer
-    if text and (other := meant(search, index.holds, index.known_words)) is not None:
-        return {**answer, "meant": other.text}
+        return result
+    if text and (suggestion := meant(search, index.holds, index.known_words)) is not None:
+        return {**result, "meant": suggestion.text}
     for name, value in filters.chosen().items():
         if name != "deprecated" and value not in (values := index.values_of(name)):
             nearest = did_you_mean(value, values, f"{name}s")
-            answer["remarks"].append(f"No feature has the {name} {value!r}. {nearest}")
-    return answer
+            result["remarks"].append(f"No feature has the {name} {value!r}. {nearest}")
+    return result
 
 
 def _with_needs(catalog: Catalog, addresses: Collection[str]) -> Mapping[str, Resource]:
     """The resources, with the views that their services and request views read."""
-    resources, waiting = dict[str, Resource](), list(addresses)
-    while waiting:
-        address = waiting.pop()
+    resources, pending = dict[str, Resource](), list(addresses)
+    while pending:
+        address = pending.pop()
         stored = None if address in resources else catalog.find(*address.split("/", 1))
         if stored is not None:
             resources[address] = stored.resource
             if stored.resource.kind in ("FeatureService", "RequestView"):
-                waiting += needs_of(stored.resource)
+                pending += needs_of(stored.resource)
     return resources
 
 

@@ -1,4 +1,4 @@
-"""Decides whether a project's ``rows_per_day`` and ``stored_gb`` have room for more data."""
+"""Checks new data against a project's ``rows_per_day`` and ``stored_gb`` quotas."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class DataUsage:
 
     @property
     def bytes(self) -> int:
-        """All that counts towards ``stored_gb``."""
+        """The total number of bytes that count toward ``stored_gb``."""
         return self.lake_bytes + self.log_bytes + self.replaced_bytes
 
 
@@ -53,7 +53,7 @@ class Addition:
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Why data is refused.
+    """The reason why a quota rejects new data.
 
     ``wait_s`` is the time after which it may fit, or 0 if waiting does not help. Data that
     ``is_too_large`` exceeds the daily limit by itself.
@@ -77,7 +77,7 @@ def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
 def refusal_of(
     quotas: DataQuotas, project: str, usage: DataUsage, addition: Addition, now: int
 ) -> Refusal | None:
-    """Why the addition does not fit, or None. Of several reasons, the one that lasts longest."""
+    """Returns the longest-lasting reason to reject the addition, or None if it fits."""
     refusals = [
         refusal
         for address, quota in quotas.items()
@@ -96,12 +96,12 @@ def _over_rows(
     if limit is None or not rows or usage.rows + rows <= limit:
         return None
     if limit == 0:
-        what = f"project {project} may not receive any rows ({address})"
-        return Refusal(what, f"{RAISE_QUOTA.capitalize()}.")
+        message = f"project {project} may not receive any rows ({address})"
+        return Refusal(message, f"{RAISE_QUOTA.capitalize()}.")
     if rows > limit:
         return Refusal(
-            f"{rows:,} rows are more than the {limit:,} per day of project {project} ({address})",
-            f"Waiting does not help. Send fewer rows, or {RAISE_QUOTA}.",
+            f"{rows:,} rows exceed the daily limit of {limit:,} for project {project} ({address})",
+            f"Retrying will not help. Send fewer rows, or {RAISE_QUOTA}.",
             is_too_large=True,
         )
     wait_s = _seconds_until(usage, limit - rows, now)
@@ -115,7 +115,7 @@ def _over_rows(
 
 
 def _seconds_until(usage: DataUsage, rows: int, now: int) -> int:
-    """How long until at most ``rows`` are left in the 24-hour window, rounded up to a minute."""
+    """Returns the seconds until the 24-hour window has at most ``rows``, to the minute."""
     starts = range((usage.at - DAY) // MINUTE * MINUTE, now + 2 * MINUTE, MINUTE)
     index = bisect_left(starts, True, key=lambda start: usage.rows_since(start) <= rows)
     start = starts[min(index, len(starts) - 1)]
@@ -128,20 +128,22 @@ def _over_storage(
     # Data of unknown size needs at least one free byte.
     if limit_gb is None or usage.bytes + max(size, 1) <= limit_gb * GB:
         return None
-    what = f"project {project} has {_gb(usage.bytes)} of {limit_gb:,g} GB in the lake ({address})"
+    message = (
+        f"project {project} has {_gb(usage.bytes)} of {limit_gb:,g} GB in the lake ({address})"
+    )
     if size:
-        what += f", which leaves no room for {_gb(size)} GB more"
+        message += f", which leaves no room for {_gb(size)} GB more"
     if usage.bytes - usage.log_bytes + max(size, 1) <= limit_gb * GB:
         hint = f"Try again in a minute, when the latest events are compressed, or {RAISE_QUOTA}."
-        return Refusal(what, hint, MINUTE // SECOND)
+        return Refusal(message, hint, MINUTE // SECOND)
     if usage.lake_bytes + max(size, 1) <= limit_gb * GB:
         hint = (
             f"Replaced rows take {_gb(usage.replaced_bytes)} GB until their snapshots expire "
             f"(lake.snapshots_h). Try again then, or {RAISE_QUOTA}."
         )
-        return Refusal(what, hint)
-    hint = f"Waiting does not help. Remove old rows with keep= on a source, or {RAISE_QUOTA}."
-    return Refusal(what, hint)
+        return Refusal(message, hint)
+    hint = f"Retrying will not help. Remove old rows with keep= on a source, or {RAISE_QUOTA}."
+    return Refusal(message, hint)
 
 
 def _gb(size: int) -> str:

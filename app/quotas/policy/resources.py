@@ -1,4 +1,4 @@
-"""How many resources of each kind the projects may have, and how important their models may be."""
+"""Per-project limits on resource counts and on the model tier."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _WORDS: Mapping[str, str] = {
     "Schedule": "schedules",
     "Source": "sources",
 }
-"""What quotas call the resources of each kind."""
+"""The quota field that limits each resource kind."""
 PARTITIONS = "partitions"
 USUAL: Mapping[str, int] = {
     PARTITIONS: 256,
@@ -29,13 +29,13 @@ USUAL: Mapping[str, int] = {
     "sources": 10_000,
     "views": 20_000,
 }
-"""The limits of projects without a quota: more is rather a mistake, and would harm the others."""
+"""The default limits. Exceeding them is probably a mistake, and would harm other projects."""
 _Amounts = Counter[tuple[str, str]]
 
 
 @dataclass(frozen=True, slots=True)
 class _Excess:
-    """That a project has more of something than a quota, or the usual limit, allows."""
+    """A resource count that exceeds a project's quota or the default limit."""
 
     project: str
     what: str
@@ -45,39 +45,39 @@ class _Excess:
 
 
 def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
-    """Raises QuotaTooSmall if a change adds something to a project that has enough of it."""
-    former = _amounts(list(before))
+    """Raises QuotaTooSmall if a change increases a resource count beyond its limit."""
+    previous = _amounts(list(before))
     for excess in _excesses(after):
-        if excess.count > former[excess.project, excess.what]:
+        if excess.count > previous[excess.project, excess.what]:
             raise QuotaTooSmall(
-                f"project {excess.project} may have {excess.limit:,} {excess.what} "
+                f"project {excess.project} is limited to {excess.limit:,} {excess.what} "
                 f"({excess.address}), but would have {excess.count:,}",
-                "Delete unused ones, or ask an operator to raise the quota.",
+                "Delete unused resources, or ask an operator to raise the quota.",
             )
 
 
 def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
-    """Raises QuotaTooSmall if a project becomes more important than a quota allows."""
-    former = _tiers(before)
+    """Raises QuotaTooSmall if a change gives a project a higher tier than its quota allows."""
+    previous = _tiers(before)
     quotas = [resource for resource in after if resource.kind == "Quota"]
     for name, tier in _tiers(after).items():
         for address, quota in quotas_of(quotas, name).items():
-            if quota.tier is not None and tier < min(quota.tier, former.get(name, 4)):
+            if quota.tier is not None and tier < min(quota.tier, previous.get(name, 4)):
                 raise QuotaTooSmall(
-                    f"project {name} may have tier {quota.tier} at best ({address}), not {tier}",
+                    f"project {name} is limited to tier {quota.tier} ({address}), not {tier}",
                     f"Set tier: {quota.tier} in project.yaml, or ask an operator.",
                 )
 
 
 def over(resources: Sequence[Resource]) -> Iterator[str]:
-    """Warnings for projects that have more than they may."""
+    """Yields a warning for each limit that a project exceeds."""
     for excess in _excesses(resources):
-        has = f"project {excess.project} has {excess.count:,} {excess.what}"
-        yield f"{has}, {excess.address} allows fewer"
+        usage = f"project {excess.project} has {excess.count:,} {excess.what}"
+        yield f"{usage}, more than {excess.address} allows"
 
 
 def _tiers(resources: Iterable[Resource]) -> dict[str, int]:
-    """The tier of each project. One that serves models without a Project has the default."""
+    """Returns each project's tier, using the default if it has no Project resource."""
     tiers: dict[str, int] = {}
     for resource in resources:
         if resource.kind == "Project":
@@ -102,14 +102,14 @@ def _default_monitors(resources: Sequence[Resource]) -> set[str]:
 
 
 def _amounts(resources: Sequence[Resource]) -> _Amounts:
-    """How many of each kind the projects have; streams have as many actors as partitions."""
+    """Counts resources by project and quota field, including stream partitions."""
     amounts: _Amounts = Counter()
-    free = _default_monitors(resources)
+    exempt = _default_monitors(resources)
     for resource in resources:
-        if resource.address in free:
+        if resource.address in exempt:
             continue
-        if word := _WORDS.get(resource.kind):
-            amounts[resource.project, word] += 1
+        if field := _WORDS.get(resource.kind):
+            amounts[resource.project, field] += 1
         if isinstance(source := resource.definition, Source) and source.stream:
             amounts[resource.project, PARTITIONS] += source.partitions
     return amounts
@@ -119,10 +119,10 @@ def _excesses(resources: Sequence[Resource]) -> Iterator[_Excess]:
     quotas = [resource for resource in resources if resource.kind == "Quota"]
     amounts = _amounts(resources)
     limits = {project: quotas_of(quotas, project) for project, _ in amounts}
-    for (project, what), count in amounts.items():
-        chosen = {name: getattr(quota, what) for name, quota in limits[project].items()}
-        given = {name: limit for name, limit in chosen.items() if limit is not None}
-        usual = {"the usual limit": USUAL[what]} if what in USUAL else {}
-        for address, limit in (given or usual).items():
+    for (project, field), count in amounts.items():
+        values = {name: getattr(quota, field) for name, quota in limits[project].items()}
+        explicit = {name: limit for name, limit in values.items() if limit is not None}
+        defaults = {"the default limit": USUAL[field]} if field in USUAL else {}
+        for address, limit in (explicit or defaults).items():
             if count > limit:
-                yield _Excess(project, what, count, limit, address)
+                yield _Excess(project, field, count, limit, address)

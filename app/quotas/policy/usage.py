@@ -1,4 +1,4 @@
-"""What the projects may use at most, and how much they use."""
+"""Training quotas and each project's usage of them."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from tondo.app.catalog.specs import QuotaSpec
 from tondo.features.durations import DAY, HOUR, SECOND
 
 WINDOW = 30 * DAY
-"""The time in which the hours of trainings are added up."""
+"""The rolling window over which training hours are summed."""
 _CPU, _GPU = "cpuSeconds", "gpuSeconds"
 
 
 @dataclass(frozen=True, slots=True)
 class Used:
-    """The trainings that a project has now, and the hours that those of the ``WINDOW`` took."""
+    """A project's active training runs, and its CPU and GPU hours within ``WINDOW``."""
 
     trainings: int = 0
     cpu_hours: float = 0.0
     gpu_hours: float = 0.0
 
     def data(self) -> dict[str, float]:
-        """As JSON-able data."""
+        """Returns the usage as JSON-serializable data."""
         return {
             "trainings": self.trainings,
             "cpuHours": round(self.cpu_hours, 2),
@@ -34,30 +34,33 @@ class Used:
 
 
 def quotas_of(quotas: Iterable[Resource], project: str) -> Mapping[str, QuotaSpec]:
-    """Those of the quotas that hold for a project, by address."""
+    """Returns the quotas that apply to a project, by address."""
     specs = {quota.address: QuotaSpec.model_validate(quota.spec) for quota in quotas}
     return {name: spec for name, spec in specs.items() if fnmatchcase(project, spec.given)}
 
 
 def used(runs: Iterable[Stored], open_runs: Collection[str], now: int) -> Used:
-    """What the runs of a project use; ``open_runs`` are those that have not ended."""
+    """Sums the usage of a project's runs. ``open_runs`` are the unfinished runs."""
     recent = [run.status.detail for run in runs if run.created_at >= now - WINDOW]
     cpu, gpu = (sum(each.get(name) or 0.0 for each in recent) for name in (_CPU, _GPU))
     return Used(len(open_runs), cpu * SECOND / HOUR, gpu * SECOND / HOUR)
 
 
-def spent(quotas: Mapping[str, QuotaSpec], project: str, now: Used) -> str:
-    """Why a project cannot begin another training; empty if it can."""
+def spent(quotas: Mapping[str, QuotaSpec], project: str, usage: Used) -> str:
+    """Returns the reason why a project cannot start another run, or an empty string."""
     for address, quota in sorted(quotas.items()):
-        if quota.trainings is not None and now.trainings >= quota.trainings:
-            many = f"{now.trainings} of {quota.trainings} trainings are running"
-            return f"{many} in project {project} ({address})"
-        hours = ((now.cpu_hours, quota.cpu_hours, "CPU"), (now.gpu_hours, quota.gpu_hours, "GPU"))
-        for total, allowed, kind in hours:
-            if allowed is not None and total >= allowed:
-                shown = f"{total:,.1f}" if total >= 1 else f"{total:.3g}"
-                much = f"{shown} of {allowed:,g} {kind} hours in 30 days"
-                return f"project {project} has used {much} ({address})"
+        if quota.trainings is not None and usage.trainings >= quota.trainings:
+            run_usage = f"{usage.trainings} of {quota.trainings} training runs are active"
+            return f"{run_usage} in project {project} ({address})"
+        hours = (
+            (usage.cpu_hours, quota.cpu_hours, "CPU"),
+            (usage.gpu_hours, quota.gpu_hours, "GPU"),
+        )
+        for total, limit, kind in hours:
+            if limit is not None and total >= limit:
+                total_text = f"{total:,.1f}" if total >= 1 else f"{total:.3g}"
+                hour_usage = f"{total_text} of {limit:,g} {kind} hours in 30 days"
+                return f"project {project} has used {hour_usage} ({address})"
     return ""
 
 

@@ -43,7 +43,7 @@ class _Partition:
         return max(self.end - self.log.offset_at(self.number, start), 0)
 
     def bytes_after(self, landed: int, start: int) -> int:
-        """The estimated size of the events from the offset ``landed`` and the time ``start`` on."""
+        """Estimates the size of the events past both offset ``landed`` and time ``start``."""
         # Duplicates never land, so without a start they could count forever.
         count = min(self.end - landed, self.events_since(start))
         if count <= 0:
@@ -55,10 +55,10 @@ class _Partition:
 
 @dataclass(frozen=True, slots=True)
 class _Definitions:
-    """What a revision of the catalog says about a project's data.
+    """A project's tables and streams at one catalog revision.
 
-    ``tables`` are those of its sources, ``all_tables`` those of all sources, and ``logs`` has the
-    project of each prediction log. Of its ``streams``, the ``running`` ones are not deleted.
+    ``tables`` covers the project's sources and ``all_tables`` covers all sources. ``logs`` maps
+    prediction logs to projects. ``running`` names the ``streams`` that were not deleted.
     """
 
     revision: str
@@ -83,7 +83,7 @@ class _Definitions:
 
 
 class UsageMeter:
-    """Measures projects, for one thread at a time. A measurement is usable until ``close``."""
+    """Measures projects' data usage. Not thread-safe; results are valid until ``close``."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -98,7 +98,9 @@ class UsageMeter:
         # The logs are read before the lake, so that events which land meanwhile are not missed.
         streams = [(source, self._partitions(source)) for source in self._with_logs(definitions)]
         received, others = self.tables(project)
-        partitions = [partition for _, some in streams for partition in some]
+        partitions = [
+            partition for _, stream_partitions in streams for partition in stream_partitions
+        ]
         return DataUsage(
             at=now,
             rows_since=cache(partial(_rows_since, list(received.values()), partitions)),
@@ -114,15 +116,15 @@ class UsageMeter:
                 return {}, []
             lake = self._platform.lake()
             self._lake = lake, Footprints(lake, self._platform.home.run / "footprints")
-        (lake, footprints), known = self._lake, self._definitions_of(project)
+        (lake, footprints), definitions = self._lake, self._definitions_of(project)
         received, others = dict[str, Footprint](), list[Footprint]()
         for name, version in lake.versions().items():
             table, log = name.removesuffix(DEAD_LETTERS), family_table(name)
-            if name in known.tables or table in known.tables:
+            if name in definitions.tables or table in definitions.tables:
                 received[name] = footprints.get(name, version)
-            elif known.logs.get(log) == project:
+            elif definitions.logs.get(log) == project:
                 others.append(footprints.get(name, version))
-            elif table in known.all_tables or log in known.logs:
+            elif table in definitions.all_tables or log in definitions.logs:
                 continue
             elif (footprint := footprints.get(name, version)).marks.get(TABLE_PROJECT) == project:
                 received[name] = footprint
@@ -135,10 +137,10 @@ class UsageMeter:
 
     def _definitions_of(self, project: str) -> _Definitions:
         with self._platform.catalog() as catalog:
-            known = self._definitions.get(project)
-            if known is None or known.revision != catalog.revision():
-                known = self._definitions[project] = _Definitions.read(catalog, project)
-        return known
+            definitions = self._definitions.get(project)
+            if definitions is None or definitions.revision != catalog.revision():
+                definitions = self._definitions[project] = _Definitions.read(catalog, project)
+        return definitions
 
     def _with_logs(self, definitions: _Definitions) -> list[Source]:
         """The project's sources that may have a log. Opening any other would create it."""
@@ -159,7 +161,7 @@ class UsageMeter:
 
 
 def usage_under(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:
-    """What each project of a quota has received and stores, if the quota limits that."""
+    """Returns the daily rows and storage of each project that a data quota applies to."""
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Source", "ModelFamily")}
     with closing(UsageMeter(platform)) as meter:
@@ -171,7 +173,7 @@ def usage_under(platform: Platform, quota: Resource) -> dict[str, dict[str, floa
 
 
 def counted_snapshots(platform: Platform) -> frozenset[int]:
-    """The snapshots by which ``rows_per_day`` counts the last day's loads. They must not expire."""
+    """Returns the snapshots that must not expire because ``rows_per_day`` still needs them."""
     if platform.settings.lake.snapshots_h * HOUR >= DAY or not platform.has_lake:
         return frozenset()
     with platform.catalog() as catalog:
@@ -194,7 +196,7 @@ def _sources(resources: Iterable[Resource]) -> list[tuple[str, Source]]:
 
 
 def _latest(sources: Iterable[tuple[str, Source]], field: str, project: str) -> list[Source]:
-    """For each table or stream, the last source that had it, if that is the project's.
+    """Returns the project's sources that are the most recent owner of a table or stream.
 
     Deleting a source leaves its data behind, so deleted ones count too.
     """

@@ -29,13 +29,13 @@ from tondo.serving.errors import OverQuota, TooLargeForQuota
 _MAX_AGE = 5 * SECOND
 _MAX_AGE_TO_REFUSE = SECOND
 _PAUSE_FACTOR = 10
-"""After a measurement, the next one waits at least this many times as long as it took."""
+"""The minimum pause between measurements, as a multiple of the last one's duration."""
 _IDLE = 10 * MINUTE
 _log = logging.getLogger("tondo.events")
 
 
 class EventQuotas:
-    """Admits or refuses batches of events; threads share it."""
+    """Admits or rejects batches of events based on quotas. Thread-safe."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -44,11 +44,11 @@ class EventQuotas:
 
     def of(self, catalog: Catalog, project: str) -> DataQuotas:
         """The quotas that limit a project's data, read again only after the catalog changed."""
-        revision, known = catalog.revision(), self._quotas.get(project)
-        if known is None or known[0] != revision:
+        revision, cached = catalog.revision(), self._quotas.get(project)
+        if cached is None or cached[0] != revision:
             quotas = data_quotas_of(catalog.resources("Quota"), project)
-            known = self._quotas[project] = (revision, quotas)
-        return known[1]
+            cached = self._quotas[project] = (revision, quotas)
+        return cached[1]
 
     @contextmanager
     def admitted(self, project: str, quotas: DataQuotas, batch: Addition) -> Iterator[None]:
@@ -126,7 +126,7 @@ class _Budget:
         return refusal_of(quotas, self._project, usage, Addition(batch.rows), now)
 
     def _measured(self, max_age: int) -> DataUsage:
-        """A recent measurement, or the last one while the lake does not respond."""
+        """Returns a recent measurement, or the last successful one if the lake is down."""
         started = self._clock.now()
         is_recent = 0 <= started - self._measured_at < max(max_age, self._pause)
         if self._usage is not None and is_recent and not self._is_expired:
@@ -137,17 +137,17 @@ class _Budget:
             # Appends in flight may or may not be in the measurement, so they count until the next.
             self._unmeasured = self._in_flight
         except Unavailable as error:
-            what = f"the quota of project {self._project} cannot be checked: {error.what}"
+            message = f"cannot check the quota for project {self._project}: {error.what}"
             if self._usage is None:
-                raise Unavailable(what, "Send the events again. None was appended.") from None
-            _log.warning("%s", what)
+                raise Unavailable(message, "No events were appended. Send them again.") from None
+            _log.warning("%s", message)
         self._measured_at = self._clock.now()
         self._pause = _PAUSE_FACTOR * (self._measured_at - started)
         return self._usage
 
 
-def _plus(one: Addition, other: Addition) -> Addition:
-    return Addition(one.rows + other.rows, one.bytes + other.bytes)
+def _plus(left: Addition, right: Addition) -> Addition:
+    return Addition(left.rows + right.rows, left.bytes + right.bytes)
 
 
 def _error_of(refusal: Refusal) -> TondoError:

@@ -18,15 +18,15 @@ class Footprints:
 
     def __init__(self, lake: KeptLake, folder: Path) -> None:
         self._lake, self._folder = lake, folder
-        self._known: dict[str, Footprint] = {}
+        self._cache: dict[str, Footprint] = {}
 
     def get(self, table: str, version: str) -> Footprint:
-        """The footprint of a table that is at a version in ``lake.versions()``, or a newer one."""
-        footprint = self._known.get(table) or self._load(table)
+        """Returns a table's footprint at ``version`` (from ``lake.versions()``) or later."""
+        footprint = self._cache.get(table) or self._load(table)
         if footprint.version != version:
             footprint = self._lake.footprint(table, footprint)
             self._save(table, footprint)
-        self._known[table] = footprint
+        self._cache[table] = footprint
         return footprint
 
     def _load(self, table: str) -> Footprint:

@@ -24,7 +24,7 @@ from tondo.features.reading.table import TypedRows
 
 @dataclass(frozen=True, slots=True)
 class StorageQuota:
-    """The limits on a project's data. Each check raises Conflict, and is free without a quota."""
+    """A project's data quotas. Checks raise Conflict, and do nothing if there is no quota."""
 
     platform: Platform
     project: str
@@ -38,13 +38,13 @@ class StorageQuota:
 
     @classmethod
     def of_resource(cls, platform: Platform, kind: str, name: str) -> StorageQuota:
-        """The limits of the project that has a resource."""
+        """Returns the quotas of the project that owns a resource."""
         with platform.catalog() as catalog:
             stored = catalog.find(kind, name)
         return cls.of(platform, "" if stored is None else stored.resource.project)
 
     def check(self, addition: Addition) -> None:
-        """Refuses an addition that does not fit."""
+        """Raises Conflict if the addition would exceed a quota."""
         if not self.quotas:
             return
         with closing(UsageMeter(self.platform)) as meter:
@@ -54,31 +54,34 @@ class StorageQuota:
             raise QuotaUsedUp(refusal.what, f"{refusal.hint} Nothing was added.")
 
     def check_tables(self, tables: Iterable[pa.Table]) -> None:
-        """Refuses rows that do not fit into the lake."""
+        """Raises Conflict if storing the tables would exceed a quota."""
         if self.quotas and (addition := _size_of(tables)).rows:
             self.check(addition)
 
     def check_files(self, files: Sequence[TypedRows]) -> None:
-        """Refuses files of which not all rows fit."""
+        """Raises Conflict if loading the files would exceed a quota."""
         self.check_tables(table for file in files for table in file.tables())
 
     def check_ingest(
         self, source: Source, files: Sequence[Path], span: Range | None, again: bool, **reading: Any
     ) -> None:
-        """Refuses files whose new and rejected rows do not fit. With ``span``, all rows are new.
+        """Raises Conflict if the files' new rows and dead letters would exceed a quota.
 
-        ``reading`` has the ``format`` and the ``needed`` columns, as for ``ingest``.
+        With ``span``, all rows count as new. ``reading`` takes ``format`` and ``needed``, like
+        ``ingest``.
         """
         if not self.quotas:
             return
-        lake, is_whole = self.platform.lake(), again or span is not None
-        intake = open_intake(lake, source, files, again=is_whole, **reading)
+        lake, loads_all = self.platform.lake(), again or span is not None
+        intake = open_intake(lake, source, files, again=loads_all, **reading)
         tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
         latest = self.platform.clock.now() + tolerance
         screen = Screen(intake.source, latest, tolerance, intake.is_first)
-        with known_rows(lake, intake.source, again) as known:
+        with known_rows(lake, intake.source, again) as stored_rows:
             tables = (table for file in intake.todo for table in file.tables())
-            new = _size_of(screen.accept(table, "", None if span else known) for table in tables)
+            new = _size_of(
+                screen.accept(table, "", None if span else stored_rows) for table in tables
+            )
         rejected = _size_of(screen.dead)
         if new.rows or rejected.rows:
             rows = new.rows + rejected.rows - screen.counts["unexpected"]  # these are in both

@@ -6,25 +6,25 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 
 
-def emptiest(places: Mapping[str, str], nodes: Collection[str]) -> str:
-    """The node with the fewest workers, by ``places`` (worker → node); the first of several."""
-    load = Counter(places.values())
+def emptiest(placements: Mapping[str, str], nodes: Collection[str]) -> str:
+    """Returns the node with the fewest workers. ``placements`` maps workers to nodes."""
+    load = Counter(placements.values())
     return min(sorted(nodes), key=lambda node: load[node])
 
 
-def crowded(places: Mapping[str, str], nodes: Collection[str]) -> frozenset[str]:
-    """The smallest set of workers to restart elsewhere so that the nodes are even.
+def crowded(placements: Mapping[str, str], nodes: Collection[str]) -> frozenset[str]:
+    """Returns the smallest set of workers to move to balance the nodes.
 
-    Workers that are on none of the ``nodes`` are among them.
+    Always includes workers whose node is not in ``nodes``.
     """
-    load = Counter(places.values())
-    share, more = divmod(len(places), max(len(nodes), 1))
+    load = Counter(placements.values())
+    per_node, remainder = divmod(len(placements), max(len(nodes), 1))
     fullest = sorted(nodes, key=lambda node: (-load[node], node))
-    allowed = {node: share + (rank < more) for rank, node in enumerate(fullest)}
-    moving = set()
-    for worker in sorted(places, reverse=True):
-        node = places[worker]
-        if load[node] > allowed.get(node, 0):
+    capacity = {node: per_node + (rank < remainder) for rank, node in enumerate(fullest)}
+    to_move = set()
+    for worker in sorted(placements, reverse=True):
+        node = placements[worker]
+        if load[node] > capacity.get(node, 0):
             load[node] -= 1
-            moving.add(worker)
-    return frozenset(moving)
+            to_move.add(worker)
+    return frozenset(to_move)

@@ -27,7 +27,7 @@ from tondo.serving.logs import TRACEPARENT, Ids, log_as_json, working_on
 
 _SECOND = 1_000_000
 _log = logging.getLogger("tondo.events")
-_AGAIN = "Send all of them again; duplicate event ids count once."
+_AGAIN = "Resend the whole batch; duplicate event ids count once."
 Rows = Sequence[Mapping[str, Any]]
 
 
@@ -43,7 +43,7 @@ class _Opened:
 
 @dataclass(slots=True)
 class EventIntake:
-    """Takes events in for one installation; threads share it."""
+    """Validates events and appends them to an installation's event logs. Thread-safe."""
 
     platform: Platform
     _logs: dict[tuple[str, int], _Opened] = field(default_factory=dict)
@@ -57,7 +57,7 @@ class EventIntake:
     def push(self, source: str, body: bytes, lines: bool) -> AppendedEvents:
         """Appends the events of a request body; returns their number and first offset by partition.
 
-        If clocks changed during a local time, ``remarks`` says how it was read. Raises NotFound for
+        ``remarks`` explains how local times during a DST change were resolved. Raises NotFound for
         an unknown source, BadInput for events that do not match its schema, and the errors of
         ``EventQuotas.admitted``, before anything is appended; Unavailable or Conflict if the log
         cannot be written.
@@ -68,24 +68,24 @@ class EventIntake:
             quotas = self._quotas.of(catalog, project)
         definition = self._definition(stored)
         check_no_topic(definition)
-        ahead = self.platform.settings.lake.future_tolerance_s * _SECOND
+        tolerance = self.platform.settings.lake.future_tolerance_s * _SECOND
         events = read_events(body, lines=lines)
         remarks = Remarks()
-        rows = typed_events(definition, events, self.platform.clock.now() + ahead, remarks)
-        placed = placed_rows(definition, rows, definition.partitions)
+        rows = typed_events(definition, events, self.platform.clock.now() + tolerance, remarks)
+        rows_by_partition = placed_rows(definition, rows, definition.partitions)
         with (
             self._quotas.admitted(project, quotas, Addition(len(events), len(body))),
             self._opened(definition) as appenders,
         ):
-            appended = _appended(appenders, placed)
-        answer: AppendedEvents = {
+            appended = _appended(appenders, rows_by_partition)
+        result: AppendedEvents = {
             "stream": str(definition.stream),
             "events": len(events),
             "partitions": appended,
         }
         if remarks.counts:
-            answer["remarks"] = list(remarks.texts())
-        return answer
+            result["remarks"] = list(remarks.texts())
+        return result
 
     def append(self, source: str, partition: int, rows: Rows) -> int:
         """Appends rows that are already typed; returns the offset after the last one."""
@@ -103,12 +103,12 @@ class EventIntake:
     def let_go(self) -> None:
         """Closes logs that were not used since the last call, so that others can append to them."""
         with self._mutex:
-            idle = [name for name, one in self._logs.items() if not (one.users or one.used)]
-            for one in self._logs.values():
-                one.used = False
+            idle = [name for name, entry in self._logs.items() if not (entry.users or entry.used)]
+            for entry in self._logs.values():
+                entry.used = False
             closed = [self._logs.pop(name) for name in idle]
-        for one in closed:
-            one.log.close()
+        for entry in closed:
+            entry.log.close()
         self._quotas.close_idle()
 
     def _source(self, name: str) -> Source:
@@ -132,31 +132,31 @@ class EventIntake:
     @contextmanager
     def _opened(self, source: Source) -> Iterator[Sequence[SharedAppender]]:
         """The appenders of a source's log, which stays open inside the block."""
-        patience = self.platform.settings.stream.log_timeout_s
-        if not self._mutex.acquire(timeout=patience):
+        timeout_s = self.platform.settings.stream.log_timeout_s
+        if not self._mutex.acquire(timeout=timeout_s):
             raise Unavailable(
-                "the event logs do not respond; no event was appended", "Send the events again."
+                "the event logs are not responding; no event was appended", "Send the events again."
             )
         try:
             name = (str(source.stream), source.partitions)
-            opened = self._logs.get(name)
-            if opened is None:
+            entry = self._logs.get(name)
+            if entry is None:
                 log = self.platform.event_log(*name)
-                shared = [SharedAppender(log, p, patience) for p in range(source.partitions)]
-                opened = self._logs[name] = _Opened(log, shared)
-            opened.users += 1
+                appenders = [SharedAppender(log, p, timeout_s) for p in range(source.partitions)]
+                entry = self._logs[name] = _Opened(log, appenders)
+            entry.users += 1
         finally:
             self._mutex.release()
         try:
-            yield opened.appenders
+            yield entry.appenders
         finally:
             with self._mutex:
-                opened.users -= 1
-                opened.used = True
+                entry.users -= 1
+                entry.used = True
 
 
 class EventWriter(EventIntake):
-    """The intake as the actor that all replicas send events to.
+    """The actor that receives events from all serving replicas.
 
     It closes logs that are idle, so that other processes can append to them.
     """
@@ -171,19 +171,19 @@ class EventWriter(EventIntake):
     def push(
         self, source: str, body: bytes, lines: bool, ids: Ids = MappingProxyType({})
     ) -> AppendedEvents:
-        """Appends the events of a request with these ids, in its trace if it has one."""
+        """Appends a request's events. ``ids`` provides the logging and trace context."""
         with working_on(ids):
             if self._traces is None or "traceparent" not in ids:
                 return super().push(source, body, lines)
             from tondo.app.streams.service.workers import follow
 
             with self._traces.span("append", {"tondo.source": source}, ids["traceparent"]):
-                answer = super().push(source, body, lines)
-                follow(answer, TRACEPARENT.get())
-            return answer
+                result = super().push(source, body, lines)
+                follow(result, TRACEPARENT.get())
+            return result
 
     def node(self) -> str:
-        """The id of the cluster's node that it runs on."""
+        """Returns the id of the node that this actor runs on."""
         return node_id()
 
     def _close_idle_logs(self) -> None:
@@ -192,14 +192,14 @@ class EventWriter(EventIntake):
             try:
                 self.let_go()
             except Exception as error:
-                _log.error("a log was not closed", exc_info=error)
+                _log.error("failed to close an idle event log", exc_info=error)
 
 
 def _appended(
-    appenders: Sequence[SharedAppender], placed: Mapping[int, Rows]
+    appenders: Sequence[SharedAppender], rows_by_partition: Mapping[int, Rows]
 ) -> list[PartitionAppend]:
     appended: list[PartitionAppend] = []
-    for partition, rows in placed.items():
+    for partition, rows in rows_by_partition.items():
         try:
             offset = appenders[partition].append(rows)
         except (Conflict, Unavailable) as error:

@@ -19,8 +19,8 @@ def check_streamed(source: Source) -> None:
     """Raises NotFound for a source without a stream."""
     if source.stream is None:
         raise NotFound(
-            f"source {source.name!r} has no stream, so it does not take events",
-            'Give its definition a stream="NAME" and apply it, or load files with: '
+            f"source {source.name!r} has no stream, so it does not accept events",
+            'Add stream="NAME" to its definition and apply it, or load files with: '
             f"tondo features ingest {source.name} FILE",
         )
 
@@ -28,7 +28,9 @@ def check_streamed(source: Source) -> None:
 def check_no_topic(source: Source) -> None:
     """Raises Conflict for a source whose events come from a topic."""
     if source.topic is not None:
-        raise Conflict(f"the events of {source.name} come from {source.topic}", "Send them there.")
+        raise Conflict(
+            f"the events of {source.name} come from {source.topic}", "Publish them to that topic."
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,14 +38,14 @@ class CheckedEvents:
     """Implements EventSink: passes on Unavailable only if a retry can succeed.
 
     The event writer knows which sources take events, but it runs only while one of them has a
-    stream. So the catalog is read whenever the writer does not answer.
+    stream. So the catalog is read whenever the writer does not respond.
     """
 
     platform: Platform
     writer: EventSink
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
-        """Returns the writer's answer. Raises NotFound or Conflict if a retry cannot help."""
+        """Returns the writer's result. Raises NotFound or Conflict if a retry cannot help."""
         try:
             return await self.writer.push(source, body, lines)
         except Unavailable:

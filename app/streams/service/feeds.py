@@ -1,4 +1,4 @@
-"""Opens the feeds of streams whose events come from a topic of others."""
+"""Opens the feeds that copy external Kafka topics into streams."""
 
 from __future__ import annotations
 
@@ -27,19 +27,20 @@ def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
     from tondo.features.stream.topics.history import History
 
     platform = platform_at(Path(home))
-    settings, place = platform.settings.stream, topic_place(source.name, str(source.topic))
+    settings, topic = platform.settings.stream, topic_place(source.name, str(source.topic))
     conversion = Conversion(source, decoder(_registry(settings)))
     log = platform.event_log(str(source.stream), source.partitions)
-    reader = kafka_topic(settings, place, f"{settings.log_prefix}{source.stream}")
+    reader = kafka_topic(settings, topic, f"{settings.log_prefix}{source.stream}")
     tolerance = platform.settings.lake.future_tolerance_s * SECOND
     history = History(source, partition, platform.lake(), platform.clock, tolerance)
     return TopicFeed(log, partition, reader, conversion, history)
 
 
 def open_only_feed(home: str, partition: int, source: Source) -> TopicFeed:
-    """Like ``open_feed``, once the partition's previous copier on this machine has ended.
+    """Opens a partition's feed under an exclusive, machine-wide lock.
 
-    That may outlive its worker for a moment. Raises Unavailable until then.
+    Raises Unavailable while the previous copier, which can briefly outlive its worker, holds the
+    lock.
     """
     _lock_until_exit(platform_at(Path(home)).home.run / "feeds" / f"{source.stream}.{partition}")
     return open_feed(home, partition, source)
@@ -70,7 +71,7 @@ def _registry(settings: StreamSettings) -> Registry | None:
             password = Path(settings.registry_password_file).read_text().strip()
         except OSError as error:
             raise BadInput(
-                f"the password of the schema registry cannot be read: {error}",
+                f"cannot read the schema registry password: {error}",
                 "Check stream.registry_password_file.",
             ) from None
         credentials = (settings.registry_user, password)

@@ -1,4 +1,4 @@
-"""Shows how each stream is doing: how far behind, what waits, and what was set aside."""
+"""Reports each stream's lag, backlog and dead letters."""
 
 from __future__ import annotations
 
@@ -20,29 +20,29 @@ from tondo.features.offline.lake import Lake, Snapshot
 
 _ANSWER_SECONDS = 2.0
 _MOST_READ = 1_000_000
-"""Of more dead letters, only the number is known."""
+"""Larger dead-letter tables are counted, but not broken down by reason."""
 _REASONS = 100
 
 
 def streams(platform: Platform) -> list[ListedStream]:
-    """Every stream, when events were last committed to the lake, and how many were set aside."""
+    """Lists the streams with their last lake commit time and dead-letter count."""
     lake = platform.lake() if platform.has_lake else None
     tables = frozenset[str]() if lake is None else frozenset(lake.tables())
-    shown: list[ListedStream] = []
+    results: list[ListedStream] = []
     for stream, source in zip(partitions(platform), _streamed(platform), strict=True):
         rows, letters = (
             _last(lake, name) if lake is not None and name in tables else None
             for name in (source.table, dead_letter_name(source))
         )
         landed = None if rows is None else written(rows.at)
-        shown.append({**stream, "landed": landed, "deadLetters": letters.rows if letters else 0})
-    return shown
+        results.append({**stream, "landed": landed, "deadLetters": letters.rows if letters else 0})
+    return results
 
 
 def partitions(platform: Platform) -> list[StreamedSource]:
     """Every streamed source with its partitions; ``state`` is None for a silent worker."""
-    streamed = _streamed(platform)
-    health = _health(platform, list(streamed))
+    projects = _streamed(platform)
+    health = _health(platform, list(projects))
     return [
         {
             "source": source.name,
@@ -53,7 +53,7 @@ def partitions(platform: Platform) -> list[StreamedSource]:
                 for number, name in enumerate(stream_actors(source))
             ],
         }
-        for source, project in streamed.items()
+        for source, project in projects.items()
     ]
 
 
@@ -66,7 +66,7 @@ def _streamed(platform: Platform) -> dict[Source, str]:
 
 
 def dead_letters(platform: Platform, source: Source) -> list[DeadLetterReason]:
-    """Why events of a source were set aside, the most frequent reasons first."""
+    """Counts a source's dead letters by reason, most frequent first."""
     table = dead_letter_name(source)
     lake = platform.lake() if platform.has_lake else None
     if lake is None or table not in lake.tables():
@@ -89,7 +89,7 @@ def _last(lake: Lake, table: str) -> Snapshot | None:
 
 
 def _health(platform: Platform, sources: Sequence[Source]) -> dict[str, StreamWorkerHealth]:
-    """The latest metrics of the workers that answer, by name."""
+    """The latest metrics of the workers that respond, by name."""
     cluster = platform.cluster()
     if not sources or cluster is None or not cluster.alive():
         return {}

@@ -87,7 +87,7 @@ def open_processor(
 
 
 def processors_here(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:
-    """A stream's processors for a command, while no worker runs, with the ends of their logs.
+    """Yields in-process stream processors and their end offsets, for when no workers run.
 
     Only one is open at a time: the next iteration closes it. If workers may run on other nodes, it
     leaves a snapshot for them to continue from, since the log may delete what it has read.
@@ -109,16 +109,16 @@ def checkpoint_folder(platform: Platform) -> Path:
     are removed: a new run starts from the snapshots, from which entities may have been erased.
     """
     home, cluster = platform.home, platform.cluster()
-    near = str(home.run / "streams") if home.copied.exists() else ""
-    place = platform.settings.stream.checkpoint_dir or near
-    if not place or cluster is None:
+    local_dir = str(home.run / "streams") if home.copied.exists() else ""
+    base_dir = platform.settings.stream.checkpoint_dir or local_dir
+    if not base_dir or cluster is None:
         return home.stream
     name = hashlib.sha256(str(home.root).encode()).hexdigest()[:12]
-    life = Path(place) / name / cluster.id
-    for other in life.parent.glob("*"):
-        if other != life:
+    cluster_dir = Path(base_dir) / name / cluster.id
+    for other in cluster_dir.parent.glob("*"):
+        if other != cluster_dir:
             shutil.rmtree(other, ignore_errors=True)
-    return life / node_id()
+    return cluster_dir / node_id()
 
 
 def node_id() -> str:
@@ -155,7 +155,7 @@ def build_processor(home: str, stream: str, partition: int) -> StreamProcessor:
 def start_worker(
     platform: Platform, stream: str, partition: int, *, node: str, tied: bool = False
 ) -> Any:
-    """The worker of a log partition, which is started on the node if it does not run yet."""
+    """Returns a partition's worker, starting it on ``node`` if it is not running."""
     from tondo.actors.online.stream_worker import start_stream_worker
 
     settings = platform.settings.stream
@@ -175,7 +175,7 @@ def start_worker(
 
 
 def running_actor(ray: Any, name: str) -> Any:
-    """A named actor of the platform. Raises Unavailable if it does not run."""
+    """Returns a platform actor by name. Raises Unavailable if it is not running."""
     try:
         return ray.get_actor(name, namespace=NAMESPACE)
     except ValueError:

@@ -15,7 +15,7 @@ from tondo.features.definitions.sources import Source
 
 
 def replay(platform: Platform, name: str) -> ReplayedTopic:
-    """Turns the dead letters that now fit into events."""
+    """Reprocesses a source's dead letters, and ingests any that are now valid."""
     results = _ask_workers(platform, name, "replay")
     reasons = sum((Counter[str](each["reasons"]) for each in results), Counter[str]())
     return {
@@ -27,11 +27,11 @@ def replay(platform: Platform, name: str) -> ReplayedTopic:
 
 
 def resume(platform: Platform, name: str, start: str) -> ResumedTopic:
-    """Lets all partitions continue. Raises BadInput, and changes none, if one of them cannot."""
+    """Resumes all partitions. Raises BadInput, changing nothing, if any cannot resume."""
     if not any(_ask_workers(platform, name, "resume", start, dry_run=True)) and start:
         raise BadInput(
             f"the offsets of {name} are still valid, and moving them would lose or repeat messages",
-            "Leave out --from.",
+            "Remove --from.",
         )
     results = _ask_workers(platform, name, "resume", start)
     return {"source": name, "actions": [text for actions in results for text in actions]}

@@ -1,7 +1,7 @@
 """Spreads the stream workers, one per partition, evenly over the cluster's nodes.
 
-The event writer is placed here too. Both avoid a node that is only for control, as that of Ray's
-head often is: as long as it is lost, no actor is restarted.
+Also places the event writer. Both avoid control-only nodes, typically the Ray head, because no
+actor can restart while the head is down.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _HANDOVER_SECONDS = 30.0
 
 
 def working_nodes() -> list[str]:
-    """The ids of the nodes that are alive and may have replicas; of all, if none may."""
+    """Returns the ids of the live serving nodes, or of all live nodes if there are none."""
     alive = [node for node in ray.nodes() if node["Alive"]]
     working = [
         node for node in alive if node["Resources"].get("CPU") and is_selected(node, FOR_SERVING)
@@ -38,11 +38,11 @@ def working_nodes() -> list[str]:
 
 
 class StreamWorkers:
-    """Starts, spreads and stops stream workers, and remembers the nodes of those that start."""
+    """Starts, balances and stops stream workers, and tracks which node each is on."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._places: dict[str, str] = {}
+        self._placements: dict[str, str] = {}
         self._sources: dict[str, object] = {}
 
     def refresh(self, sources: Iterable[Source]) -> None:
@@ -55,7 +55,7 @@ class StreamWorkers:
         }
         for name in current:
             if current.get(name) != self._sources.get(name):
-                with suppress(ValueError):  # one that starts later reads the current source
+                with suppress(ValueError):  # a worker that starts later reads the current source
                     ray.get_actor(name, namespace=NAMESPACE).refresh.remote()
         self._sources = dict(current)
 
@@ -65,29 +65,29 @@ class StreamWorkers:
             return frozenset()
         nodes = working_nodes()
         workers = [name for name in names if name.startswith(f"{STREAM}:")]
-        answered = ask_workers("node", [*workers, *({EVENTS} & set(names))], _ANSWER_SECONDS)
-        is_misplaced = answered.pop(EVENTS, nodes[0]) not in nodes
-        places = {name: node for name, node in self._places.items() if name in workers}
-        self._places = places | answered
-        moving = crowded(self._places, nodes) & answered.keys()
-        return moving | {EVENTS} if is_misplaced else moving
+        reported_nodes = ask_workers("node", [*workers, *({EVENTS} & set(names))], _ANSWER_SECONDS)
+        is_misplaced = reported_nodes.pop(EVENTS, nodes[0]) not in nodes
+        placements = {name: node for name, node in self._placements.items() if name in workers}
+        self._placements = placements | reported_nodes
+        to_move = crowded(self._placements, nodes) & reported_nodes.keys()
+        return to_move | {EVENTS} if is_misplaced else to_move
 
     def start(self, name: str) -> Any:
-        """Starts the worker of a partition on the node with the fewest, unless it runs.
+        """Starts a partition's worker on the least loaded node, unless it is running.
 
         With an embedded store, the worker is tied to the node of this process.
         """
         stream, _, partition = name.removeprefix(f"{STREAM}:").rpartition(":")
-        here = str(ray.get_runtime_context().get_node_id())
+        local_node = str(ray.get_runtime_context().get_node_id())
         tied = bool(lacking_for_nodes(self._platform.settings))
-        node = here if tied else emptiest(self._places, working_nodes())
-        self._places[name] = node
+        node = local_node if tied else emptiest(self._placements, working_nodes())
+        self._placements[name] = node
         return start_worker(self._platform, stream, int(partition), node=node, tied=tied)
 
     def stop(self, name: str) -> None:
-        """Makes a worker release its partition and stops it for good, if it runs."""
+        """Tells a running worker to release its partition, then stops it permanently."""
         hand_over([name])
-        self._places.pop(name, None)
+        self._placements.pop(name, None)
         with suppress(ValueError):
             ray.kill(ray.get_actor(name, namespace=NAMESPACE), no_restart=True)
 
@@ -105,29 +105,29 @@ def running_workers() -> list[str]:
 def worker_health(
     names: Collection[str], seconds: float = _ANSWER_SECONDS
 ) -> dict[str, StreamWorkerHealth]:
-    """The health of the workers that answer in time, by name."""
+    """Returns the health of each worker that responds in time, by name."""
     return ask_workers("health", names, seconds)
 
 
-def follow(answer: AppendedEvents, traceparent: str) -> None:
-    """Makes workers trace the events of an ``answer`` of the event writer until they are online."""
-    for each in answer["partitions"]:
+def follow(result: AppendedEvents, traceparent: str) -> None:
+    """Tells the workers to trace the appended events until they reach the online store."""
+    for batch in result["partitions"]:
         with suppress(ValueError):  # a worker that does not run traces nothing
-            name = stream_actor(answer["stream"], each["partition"])
+            name = stream_actor(result["stream"], batch["partition"])
             worker = ray.get_actor(name, namespace=NAMESPACE)
-            worker.follow.remote(each["offset"] + each["events"], traceparent)
+            worker.follow.remote(batch["offset"] + batch["events"], traceparent)
 
 
 def ask_workers(method: str, names: Collection[str], seconds: float) -> dict[str, Any]:
-    """The results of the workers that answer in time, by name."""
+    """Calls a method on each worker, and returns the results that arrive in time, by name."""
     calls = {}
     for name in names:
         with suppress(ValueError):
             actor = ray.get_actor(name, namespace=NAMESPACE)
             calls[getattr(actor, method).options(max_task_retries=0).remote()] = name
-    done, _ = ray.wait(list(calls), num_returns=len(calls), timeout=seconds) if calls else ([], [])
+    ready, _ = ray.wait(list(calls), num_returns=len(calls), timeout=seconds) if calls else ([], [])
     results = {}
-    for call in done:
+    for call in ready:
         with suppress(ray.exceptions.RayError):
             results[calls[call]] = ray.get(call)
     return results
