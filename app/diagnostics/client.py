@@ -28,11 +28,11 @@ class DiagnosticMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for the platform's status, logs and SLOs."""
 
     def status(self) -> Listing[ProcessStatus]:
-        """What should run, what runs, and why they differ."""
+        """Returns each process's and deployment's desired and actual state, and why they differ."""
         return Listing(self._do(status_operations.status))
 
     def home(self) -> PlatformOverview:
-        """What needs attention, service levels, traffic and stream lag."""
+        """Returns the platform overview: open issues, service levels, traffic and stream lag."""
         return as_result(self._do(overview_operations.home))
 
     def doctor(self) -> Listing[DoctorFinding]:
@@ -40,15 +40,24 @@ class DiagnosticMethods(Calls):
         return Listing(self._do(status_operations.doctor))
 
     def slo(self, project: str = "") -> Listing[DeploymentSlo]:
-        """What each deployment promises, what was measured, and the error budget left."""
+        """Returns each deployment's SLOs, measured service levels and remaining error budget.
+
+        Args:
+            project: The project to report on. Defaults to all projects that you can view.
+        """
         return Listing(self._do(overview_operations.slo, project=project))
 
     def logs(self, request_id: str = "", since: Length = "1d") -> Listing[LogEntry]:
-        """What all processes have logged, the oldest first, or all that is known of a request."""
+        """Returns log entries from all processes, oldest first.
+
+        Args:
+            request_id: If set, return only this request's log lines and predictions.
+            since: How far back to look, such as ``"2h"`` or ``"7d"``.
+        """
         return Listing(
             self._do(status_operations.read_logs, request=request_id, since=length_text(since))
         )
 
     def next(self) -> NextStep:
-        """The next ``command`` on the way from data to a prediction; empty if there is none."""
+        """Suggests the next step toward serving a model; ``command`` is empty if there is none."""
         return as_result(self._do(status_operations.next_step))

@@ -1,4 +1,4 @@
-"""The record of the running cluster: its first process, its addresses and its settings."""
+"""The record of the running cluster: its head process, its addresses and its settings."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ LOOPBACK_ONLY = {
 class Cluster:
     """A cluster that ``up`` started or joined.
 
-    ``pid`` and ``started_at`` (s since 1970) identify its first process, even if the process id is
+    ``pid`` and ``started_at`` (s since 1970) identify its head process, even if the process id is
     reused later; ``pid`` is 0 for a cluster that was only joined. ``environment`` has the variables
     that a process needs to connect. ``config`` is the settings file that was given, if any.
     """
@@ -51,7 +51,7 @@ class Cluster:
 
     @property
     def owned(self) -> bool:
-        """Whether ``up`` started it, so that ``down`` may stop it."""
+        """Whether ``tondo up`` started this cluster, in which case ``tondo down`` may stop it."""
         return self.pid > 0
 
     @property
@@ -61,21 +61,21 @@ class Cluster:
 
     @property
     def for_rays_commands(self) -> dict[str, str]:
-        """The variables with which Ray's own commands reach it, without a token itself.
+        """The environment variables for using Ray's CLI with this cluster, excluding the token.
 
-        ``ray status`` and ``ray memory`` want Ray's address, ``ray job`` and ``ray summary`` that
-        of the dashboard, and ``serve status`` reads that from a variable of its own.
+        ``ray status`` and ``ray memory`` need Ray's address. ``ray job`` and ``ray summary`` need
+        the dashboard's, which ``serve status`` reads from a separate variable.
         """
-        known = {name: v for name, v in self.environment.items() if name != "RAY_AUTH_TOKEN"}
+        variables = {name: v for name, v in self.environment.items() if name != "RAY_AUTH_TOKEN"}
         return {
-            **known,
+            **variables,
             "RAY_ADDRESS": self.address,
             "RAY_API_SERVER_ADDRESS": self.dashboard,
             "RAY_DASHBOARD_ADDRESS": self.dashboard,
         }
 
     def alive(self) -> bool:
-        """Whether its first process is still running; always true for a joined cluster."""
+        """Returns whether the head process is running; always true for a joined cluster."""
         return not self.owned or same_process(self.pid, self.started_at)
 
 
@@ -90,7 +90,7 @@ def read_cluster(path: Path) -> Cluster | None:
         return None
     except (ValueError, TypeError) as error:
         raise DamagedData(
-            f"{path} cannot be read: {error}", "Remove it if no process of Tondo is running."
+            f"{path} cannot be read: {error}", "Remove it if no Tondo process is running."
         ) from None
     home, recorded = path.parent.parent, Path(cluster.home)
     if not recorded.exists():  # moved while the cluster was up, and now managed from here
@@ -110,7 +110,7 @@ def write_cluster(path: Path, cluster: Cluster) -> None:
 
 
 def same_process(pid: int, started_at: float) -> bool:
-    """Whether the process that started then is still running; a zombie is not."""
+    """Returns whether the process with this pid and start time is alive and not a zombie."""
     try:
         process = psutil.Process(pid)
         same = abs(process.create_time() - started_at) < 1.0
@@ -141,7 +141,7 @@ def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
 
 
 def connected(cluster: Cluster | None) -> Cluster:
-    """The running cluster, to which this process is then connected. Raises Unavailable."""
+    """Connects this process to the cluster and returns it. Raises Unavailable if it is down."""
     if cluster is None or not cluster.alive():
         raise Unavailable("the platform is down", "Run `tondo up`.")
     connect(cluster)
@@ -149,7 +149,7 @@ def connected(cluster: Cluster | None) -> Cluster:
 
 
 def _namespace(cluster: Cluster) -> str:
-    """Returns the namespace for this process; Ray's dashboard lists it as a job depending on that.
+    """Returns this process's Ray namespace, which decides whether the dashboard lists it.
 
     The dashboard lists every process that ever connected, except those in Ray's own namespaces. So
     commands use such a namespace. Submitted jobs do not, nor do connections to a joined cluster,
@@ -190,7 +190,7 @@ def in_ray_job() -> bool:
 
 
 def ray_job() -> str:
-    """The id of the Ray job that this process is the entry point of; empty if it is none."""
+    """Returns the current Ray job's id, or "" if this process is not a job entry point."""
     return str(_job_config().get("metadata", {}).get("job_submission_id", ""))
 
 

@@ -65,7 +65,7 @@ if TYPE_CHECKING:
     from tondo.training.stored import StoredFolders
 
 _EXCHANGE = "exchange"
-"""The folder on the object storage for files that only running tasks need."""
+"""The object storage folder for temporary files that running tasks exchange."""
 _FAILURES = 3
 """Consecutive failures of the online store after which its circuit opens."""
 _PATIENCE = 20 * MILLISECOND
@@ -77,11 +77,11 @@ _READ_LIMITS_S = (0.35, 0.09, 0.035)
 
 @dataclass(frozen=True, slots=True)
 class Platform:
-    """One installation: its settings, its home directory, and everything opened from them.
+    """A Tondo installation: its settings, its home directory and factories for its stores.
 
-    Names are meant as the ``project`` writes them, if there is one; ``*`` means the stored ones.
-    ``config`` is the file that some of the settings are from, if it is known.
-    With an ``identity``, names resolve only to resources that this caller can see.
+    Names are resolved relative to ``project``, if set; ``*`` selects stored names. ``config`` is
+    the settings file, if known. With an ``identity``, names resolve only to resources that the
+    caller can see.
     """
 
     settings: Settings
@@ -97,7 +97,7 @@ class Platform:
 
     @property
     def ray_folder(self) -> Path:
-        """Where Ray keeps the files of its sessions."""
+        """The folder for Ray's session files."""
         return Path(self.settings.ray.temp_dir or "/tmp/ray")
 
     def cluster(self) -> Cluster | None:
@@ -106,7 +106,7 @@ class Platform:
 
     @property
     def lake_place(self) -> LakePlace:
-        """Where the lake's tables and its catalog are."""
+        """The location of the lake's tables and catalog."""
         storage, state = self.settings.storage.url.rstrip("/"), self.settings.state.sqlalchemy_uri
         return LakePlace(self.home.lake.absolute(), storage and f"{storage}/lake", state)
 
@@ -116,13 +116,13 @@ class Platform:
         return bool(self.settings.state.url) or self.home.lake.exists()
 
     def lake(self) -> KeptLake:
-        """The lake: Iceberg tables."""
+        """Opens the Iceberg lake."""
         from tondo.features.offline.iceberg import IcebergLake
 
         return IcebergLake(self.lake_place, self.clock)
 
     def publisher(self) -> Publisher:
-        """Updates the company's catalog, which ``lake.catalog`` names."""
+        """Returns a publisher for the external Iceberg catalog named by ``lake.catalog``."""
         from tondo.features.offline.iceberg import IcebergLake
 
         settings = self.settings.lake
@@ -149,9 +149,9 @@ class Platform:
         return None if self.settings.online.store == "embedded" else LmdbStore(self.home.outage)
 
     def outage_reads(self) -> OnlineReads | None:
-        """Outage snapshots for replicas to read: in place, or a copy if they are elsewhere."""
-        is_near = not (self.home.copied.exists() or is_shared(self.home.outage))
-        if self.settings.online.store == "embedded" or is_near:
+        """Returns a reader for outage snapshots, using a local copy if they are remote."""
+        is_local = not (self.home.copied.exists() or is_shared(self.home.outage))
+        if self.settings.online.store == "embedded" or is_local:
             return self.outage_store()
         from tondo.features.online.lmdb import CopiedStore
 
@@ -161,33 +161,33 @@ class Platform:
         return copy
 
     def share_outage_store(self) -> None:
-        """Puts the outage snapshots on the object storage, if any, for nodes without this disk."""
+        """Uploads the outage snapshots to object storage, if configured, for other nodes."""
         if not self.settings.storage.url:
             return
         from tondo.features.online.lmdb import share
 
-        place = self._storage(self.home.outage)
+        storage = self._storage(self.home.outage)
         if self.home.outage.exists():
-            share(self.home.outage, place)
+            share(self.home.outage, storage)
         else:
-            place.clear()
+            storage.clear()
 
     def cached_reads(self, store: OnlineReads) -> OnlineReads:
         """The online store behind the configured shared caches, for replicas to read."""
         from tondo.features.online.tiers import CachedReads
 
-        settings, below = self.settings.online, store
+        settings, reads = self.settings.online, store
         if settings.cache_actors:
             from tondo.actors.online.feature_cache import CachePool
             from tondo.app.installation.actor_names import cache_actors
 
             names, deadline_s = cache_actors(settings.cache_actors), 2 * settings.deadline_s
-            below = CachePool(names, store, self.clock, deadline_s=deadline_s)
+            reads = CachePool(names, store, self.clock, deadline_s=deadline_s)
         tier = self.shared_cache()
         if tier is not None:
-            life_us = int(settings.shared_cache_s * SECOND)
-            below = CachedReads(below, tier, self.clock, name="L2", life_us=life_us)
-        return below
+            ttl_us = int(settings.shared_cache_s * SECOND)
+            reads = CachedReads(reads, tier, self.clock, name="L2", life_us=ttl_us)
+        return reads
 
     def shared_cache(self) -> RedisTier | None:
         """The cache in Redis that replicas share, if one is configured."""
@@ -212,7 +212,7 @@ class Platform:
         )
 
     def store_reads(self) -> OnlineReads:
-        """The online store; one on a server has timeouts and a circuit breaker."""
+        """Returns an online store reader; remote stores get timeouts and a circuit breaker."""
         from tondo.features.online.tiers import Breaker, GuardedReads, TimelyReads
 
         if self.settings.online.store == "embedded":
@@ -222,11 +222,11 @@ class Platform:
         breaker = Breaker(
             self.clock, failures=_FAILURES, slow_us=slow_us, patience_us=_PATIENCE, probes=2
         )
-        limited = redis_with_limits(settings) if settings.store == "redis" else ()
-        return GuardedReads(TimelyReads(self.online(), limited), breaker)
+        clients = redis_with_limits(settings) if settings.store == "redis" else ()
+        return GuardedReads(TimelyReads(self.online(), clients), breaker)
 
     def missed_by_data_centres(self) -> dict[str, tuple[str, ...]]:
-        """For each data centre, the views with writes that it missed; {} if there is only one."""
+        """Maps each data center to the views whose writes it missed; empty for a single one."""
         settings = self.settings.online
         if settings.store != "cassandra" or not settings.cassandra_other_data_centres:
             return {}
@@ -235,9 +235,9 @@ class Platform:
         return CassandraStore(cassandra_database(settings), clock=self.clock).missed()
 
     def event_log(self, stream: str, partitions: int) -> EventLog:
-        """The configured event log of a stream. The caller closes it, if it has ``close``.
+        """Opens a stream's event log. The caller must close it if it has a ``close`` method.
 
-        Raises Conflict if the stream has a log with other partitions, or in another place.
+        Raises Conflict if the stream's existing log has a different partition count or backend.
         """
         settings = self.settings.stream
         _check_log(self.home.log / stream, settings)
@@ -263,26 +263,26 @@ class Platform:
 
         files, marks = self._stored(folder / "files"), self._storage(folder / "marks")
         stored = Snapshots(folder, StoredArtifacts(files), StorageMarks(marks))
-        if folder.exists():  # from before they were on the storage
+        if folder.exists():  # local snapshots that predate object storage
             stored.take_over(local)
             shutil.rmtree(folder, ignore_errors=True)  # another process may be doing the same
         return stored
 
     def exchange(self) -> str:
-        """Where tasks on the connected cluster exchange files; empty if they share this disk."""
+        """Returns the URL through which tasks exchange files, or "" if all nodes share a disk."""
         if not self.settings.storage.url or not without_home(self.home):
             return ""
         return f"{self.settings.storage.url.rstrip('/')}/{_EXCHANGE}"
 
     def clear_exchange(self, older_than: int = 0) -> None:
-        """Removes what tasks have exchanged, and killed ones left, if it has this age (µs)."""
+        """Deletes exchange files older than ``older_than`` µs, or all of them by default."""
         if self.settings.storage.url:
             before = datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC)
             exchange = self._storage(self.home.root / _EXCHANGE)
             exchange.clear(before if older_than else None)
 
     def traces(self) -> Traces | None:
-        """The traces of this process; None without a collector."""
+        """Returns this process's tracer, or None if no collector is configured."""
         if not self.settings.traces.url:
             return None
         from tondo.serving.tracing.tracer import open_traces
@@ -300,14 +300,14 @@ class Platform:
         return LocalArtifacts(self.home.artifacts)
 
     def _stored(self, folder: Path) -> StoredFolders:
-        """What object storage has in place of a folder of the home, with this node's copies."""
+        """Returns the object storage counterpart of a home folder, with a local cache."""
         from tondo.training.stored import NearCopies, StoredFolders
 
-        near = NearCopies(self.home.copies, self.settings.storage.cache_bytes)
-        return StoredFolders(self._storage(folder), near)
+        local_cache = NearCopies(self.home.copies, self.settings.storage.cache_bytes)
+        return StoredFolders(self._storage(folder), local_cache)
 
     def _storage(self, folder: Path) -> Storage:
-        """The place on the object storage that corresponds to a folder of the home."""
+        """Returns the object storage location that corresponds to a home folder."""
         from tondo.features.system.storage import open_storage
 
         root = open_storage(self.settings.storage.url)
@@ -318,7 +318,7 @@ class Platform:
         return KeyFile(self.home.keys, self.clock)
 
     def database(self, file: Path) -> StateDatabase:
-        """The database of a store: a file of the home, or the schema of that name on the server."""
+        """Returns a store's database: the SQLite file, or the PostgreSQL schema named after it."""
         settings = self.settings.state
         return state_schema(settings, f"tondo_{file.stem}") if settings.url else SqliteFile(file)
 
@@ -330,7 +330,7 @@ class Platform:
 
     @contextmanager
     def gallery(self) -> Iterator[Gallery]:
-        """The gallery, read-only; empty before the first version."""
+        """Opens the model registry read-only; it is empty until a version is registered."""
         from tondo.training.gallery import MemoryGallery
         from tondo.training.gallery.sql import SqlGallery
 
@@ -342,19 +342,19 @@ class Platform:
             yield gallery
 
     def catalog_writer(self, who: str) -> Catalog:
-        """The catalog for its single writer."""
+        """Opens the catalog for exclusive writing; ``who`` identifies the lock holder."""
         self.home.make()
         return Catalog(self.database(self.home.catalog), self.clock, who=who)
 
     def gallery_writer(self, who: str) -> SqlGallery:
-        """The gallery for its single writer."""
+        """Opens the model registry for exclusive writing; ``who`` identifies the lock holder."""
         self.home.make()
         from tondo.training.gallery.sql import SqlGallery
 
         return SqlGallery(self.database(self.home.gallery), self.clock, who=who)
 
     def copy_gallery(self, target: Platform) -> None:
-        """Copies the gallery into that of another installation."""
+        """Copies the model registry to another installation."""
         from tondo.training.gallery.sql import copy_gallery
 
         source = self.database(self.home.gallery)
@@ -362,34 +362,34 @@ class Platform:
             copy_gallery(source, target.database(target.home.gallery), self.clock)
 
     def names(self, *spaces: str) -> Names:
-        """The names that projects have for these."""
+        """Returns a resolver for project-relative names in the given namespaces."""
         kinds = dict.fromkeys(kind for space in spaces for kind in kinds_of(space))
         with self.catalog() as catalog:
             return Names(catalog.resources(*kinds, "Project"), self.identity)
 
     def called(self, space: str, text: str) -> str:
-        """The stored name of a view or another resource that somebody has named."""
+        """Resolves a user-supplied resource name to its stored name."""
         return self.names(space).meant(space, text, self.project)
 
     def model_called(self, name: str) -> str:
-        """The public name of a model, which is clear outside of projects, too."""
+        """Resolves a project-relative model name to its globally unique name."""
         return self.called(MODEL, name) if self.project else name
 
     def label_called(self, ref: str) -> str:
-        """The same for a label, ``source:column``."""
+        """Resolves the source name in a ``source:column`` label reference."""
         source, colon, column = ref.partition(":")
         return f"{self.called('Source', source)}{colon}{column}"
 
     def features_called(self, refs: str) -> str:
-        """The same for a service, or for ``view:feature,view:*``."""
+        """Resolves a feature service name, or references such as ``view:feature,view:*``."""
         return self.names("FeatureService", VIEW).features(refs, self.project)
 
     def thing_called(self, ref: str) -> str:
-        """The same for a service, a view, ``view:feature`` or a source, whatever it is."""
+        """Resolves a reference to a feature service, view, ``view:feature`` or source."""
         return self.names("FeatureService", VIEW, "Source").thing(ref, self.project)
 
     def library(self) -> Library:
-        """Every applied definition; sources without a schema get that of their table."""
+        """Returns all applied definitions, filling in missing source schemas from the lake."""
         with self.catalog() as catalog:
             resources = [stored.resource for stored in catalog.list(*DEFINITIONS)]
             library = library_of(resources, catalog.replaced("FeatureView"))
@@ -401,27 +401,27 @@ class Platform:
             return Defined(self.library(), readers_in(catalog, gallery))
 
     def known_views(self) -> list[FeatureView]:
-        """Every version of every view that was ever applied, and all as ``project/view``."""
+        """Returns every view version ever applied, plus the ``project/view`` aliases."""
         with self.catalog() as catalog:
             applied = catalog.resources("FeatureView")
             return views_in([*catalog.replaced("FeatureView"), *applied]) + lent_views(applied)
 
     def with_table_schemas(self, library: Library) -> Library:
-        """The library, in which sources without a schema get that of their table, if it exists."""
+        """Returns the library with missing source schemas filled in from existing tables."""
         if all(source.schema is not None for source in library.sources()):
             return library
         from tondo.features.offline.lake import with_table_schema
 
         lake = self.lake()
         tables = set(lake.tables())
-        open_ones = [s for s in library.sources() if s.schema is None and s.table in tables]
-        return library.with_schemas({s.name: with_table_schema(s, lake).columns for s in open_ones})
+        untyped = [s for s in library.sources() if s.schema is None and s.table in tables]
+        return library.with_schemas({s.name: with_table_schema(s, lake).columns for s in untyped})
 
     def check_source(self, source: Source) -> None:
         """Raises Conflict if an existing table or embedded log does not match the source.
 
-        A table outside is looked at where it is. A log on a server is checked when it is opened, so
-        that planning needs no server for it.
+        External tables are checked in place. Remote logs are checked when they are opened, so
+        planning does not need their server.
         """
         from tondo.features.offline.lake import source_table
 
@@ -459,7 +459,7 @@ class Platform:
 
 
 def copy_tables(source: Platform, target: Platform, report: Callable[[str], None]) -> None:
-    """Copies the lake of an installation into that of another, instead of its tables."""
+    """Copies one installation's lake to another, replacing the target's tables."""
     from tondo.features.offline.iceberg import IcebergLake, copy_lake
 
     copy_lake(IcebergLake(source.lake_place, source.clock), target.lake_place, report)
@@ -467,7 +467,7 @@ def copy_tables(source: Platform, target: Platform, report: Callable[[str], None
 
 @functools.cache
 def state_schema(settings: StateSettings, name: str) -> StateDatabase:
-    """A schema of the state's server, with its own connections in each process."""
+    """Returns a schema in the PostgreSQL state database, cached per process."""
     from tondo.app.installation.postgres import PostgresSchema
 
     return PostgresSchema(settings.url, name, settings.password_file)
@@ -519,10 +519,10 @@ def cassandra_database(settings: OnlineSettings) -> Database:
 
 
 def _check_log(folder: Path, settings: StreamSettings) -> None:
-    """Records which log has a stream in its ``folder``, since offsets are valid only there.
+    """Pins a stream to its log backend, since offsets are only valid within one log.
 
-    Raises Conflict if the stream was in another log before: in the new one its workers would skip
-    as many events as they had read, and treat them as already written to the table.
+    Raises Conflict if the backend has changed: workers would resume at their old offsets and
+    silently skip events in the new log.
     """
     from tondo.features.system.files import fixed
 
@@ -532,14 +532,14 @@ def _check_log(folder: Path, settings: StreamSettings) -> None:
     recorded = fixed(folder / "kept-by", "embedded" if was_embedded else log)
     if recorded != log:
         raise Conflict(
-            f"the events of the stream {folder.name!r} are in another log: {recorded}, not {log}",
+            f"stream {folder.name!r} has its events in another log: {recorded}, not {log}",
             "Restore stream.log and stream.log_prefix, or give the source a new stream "
             f"and table. If the stream never had an event, remove {folder}.",
         )
 
 
 def kafka_topic(settings: StreamSettings, address: TopicPlace, group: str) -> TopicReader:
-    """Reads a topic that others write; ``group`` tells the brokers how far."""
+    """Returns a reader for an external Kafka topic, using consumer group ``group``."""
     from tondo.features.stream.kafka.connection import Connection
     from tondo.features.stream.topics.reader import TopicReader
 
@@ -548,7 +548,7 @@ def kafka_topic(settings: StreamSettings, address: TopicPlace, group: str) -> To
 
 
 def _kafka_access(settings: StreamSettings) -> Access:
-    """How brokers are reached."""
+    """Returns the TLS and SASL options for the Kafka brokers."""
     from tondo.features.stream.kafka import Access
 
     return Access(
@@ -563,7 +563,7 @@ def _kafka_access(settings: StreamSettings) -> Access:
 
 
 def kafka_log(settings: StreamSettings, stream: str, partitions: int, clock: Clock) -> EventLog:
-    """A stream's event log as a topic."""
+    """Opens a stream's event log in Kafka."""
     from tondo.features.stream.kafka import KafkaLog
 
     return KafkaLog(
@@ -595,7 +595,7 @@ def redis_log(settings: StreamSettings, stream: str, partitions: int, clock: Clo
 
 
 def open_platform(config: Path | None = None, home: Path | None = None) -> Platform:
-    """The installation that this process works with, at ``home`` if that is given.
+    """Opens the current installation, or the one at ``home``.
 
     While a cluster is up, the settings that it started with apply, since they have the actual
     ports. Only those for benchmarks are always the caller's. This also sets the environment
@@ -625,7 +625,7 @@ def platform_at(home: Path) -> Platform:
 def _relocated(platform: Platform) -> Platform:
     """Updates recorded paths if the home was moved or copied; returns the installation."""
 
-    def moved(former: str) -> None:
+    def on_moved(former: str) -> None:
         if former.startswith("file://"):
             _take_along(platform, Path(former.removeprefix("file://")).parent)
 
@@ -633,14 +633,15 @@ def _relocated(platform: Platform) -> Platform:
         if former_places(platform.lake_place):
             from tondo.features.offline.iceberg import IcebergLake
 
-            IcebergLake(platform.lake_place, platform.clock, moved)
+            IcebergLake(platform.lake_place, platform.clock, on_moved)
     return platform
 
 
-def _take_along(platform: Platform, former: Path) -> None:
-    """Replaces recorded paths of a former home by the present ones, where those exist.
+def _take_along(platform: Platform, old_home: Path) -> None:
+    """Rewrites stored paths after the home has moved, if the new paths exist.
 
-    The packages are those that replicas load at start, before the control loop sends any.
+    This includes the package paths that replicas load at startup, before the control loop's first
+    push.
     """
     home = platform.home
     if home.catalog.exists():
@@ -649,20 +650,20 @@ def _take_along(platform: Platform, former: Path) -> None:
             projects = []
             for stored in catalog.list():
                 origin = stored.resource.origin
-                if (place := _moved(origin, former, home.root)) != origin:
-                    projects.append(Put(replace(stored.resource, origin=place), stored.version))
-            catalog.write(projects, actor=f"moved from {former}")
+                if (path := _moved(origin, old_home, home.root)) != origin:
+                    projects.append(Put(replace(stored.resource, origin=path), stored.version))
+            catalog.write(projects, actor=f"moved from {old_home}")
     with suppress(DamagedData):  # a replica reports it, and waits for the control loop
         state = load_state(home.serving_state)
         if state is not None:
-            models = (replace(m, path=_moved(m.path, former, home.root)) for m in state.models)
+            models = (replace(m, path=_moved(m.path, old_home, home.root)) for m in state.models)
             save_state(home.serving_state, replace(state, models=tuple(models)))
 
 
-def _moved(recorded: str, former: Path, present: Path) -> str:
-    """The path in the same relative position to the present home; unchanged if none exists."""
+def _moved(recorded: str, old_home: Path, new_home: Path) -> str:
+    """Rebases a path from the old home to the new one; unchanged if the result does not exist."""
     if not recorded:
         return recorded
-    relative = os.path.relpath(Path(recorded).resolve(), former.parent.resolve() / former.name)
-    place = os.path.normpath(present.parent.resolve() / present.name / relative)
-    return place if os.path.exists(place) else recorded
+    relative = os.path.relpath(Path(recorded).resolve(), old_home.parent.resolve() / old_home.name)
+    path = os.path.normpath(new_home.parent.resolve() / new_home.name / relative)
+    return path if os.path.exists(path) else recorded

@@ -1,4 +1,4 @@
-"""Finds the project that somebody works in."""
+"""Determines the current project from the environment or working directory."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ from tondo.features.values.yaml_text import Loader
 
 def project_here(folder: Path | None = None) -> str:
     """The project that a folder belongs to, by default the current one; "" outside of projects."""
-    if folder is None and (named := os.environ.get(PROJECT_VARIABLE)):
-        return named
+    if folder is None and (project := os.environ.get(PROJECT_VARIABLE)):
+        return project
     try:
-        here = folder or Path.cwd()
-        for folder in (here, *here.parents):
+        start = folder or Path.cwd()
+        for folder in (start, *start.parents):
             for file in PROJECT_FILES:
                 if (folder / file).is_file():
                     return _name_in(folder / file)
     except (OSError, UnicodeDecodeError, yaml.YAMLError):
-        pass  # whoever applies it reads what is wrong
+        pass  # `tondo apply` reports the error
     return ""
 
 
 def _name_in(file: Path) -> str:
     for document in yaml.load_all(file.read_text(encoding="utf-8"), Loader):
         if isinstance(document, dict) and document.get("kind") == "Project":
-            about = document.get("metadata")
-            return str(about.get("name", "")) if isinstance(about, dict) else ""
+            metadata = document.get("metadata")
+            return str(metadata.get("name", "")) if isinstance(metadata, dict) else ""
     return ""

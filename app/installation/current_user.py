@@ -1,4 +1,4 @@
-"""Who is making the current change."""
+"""Identifies the current user for the audit log."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tondo.app.installation.jobs.submitters import current_submitter
 
 
 def whoami() -> str:
-    """Who makes a change, for the record: the API's caller, the job's submitter, or the user."""
+    """Returns the current actor's name: the API caller, the job's submitter or the OS user."""
     if (identity := caller.get() or current_submitter()) is not None:
         return identity.name
     try:

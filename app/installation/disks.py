@@ -1,4 +1,4 @@
-"""Whether a folder is on a local disk, or on one that machines share."""
+"""Detects whether a folder is on a local or shared file system."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _LOCAL = (
 
 def is_shared(folder: Path) -> bool:
     """Whether other machines may use the folder's disk; true for an unknown file system."""
-    place, disk = folder.resolve(), ("", "")
-    for mounted in psutil.disk_partitions(all=True):
-        # Of two file systems mounted at one place, the later is visible.
-        if place.is_relative_to(mounted.mountpoint) and len(mounted.mountpoint) >= len(disk[0]):
-            disk = mounted.mountpoint, mounted.fstype
+    path, disk = folder.resolve(), ("", "")
+    for mount in psutil.disk_partitions(all=True):
+        # If two file systems share a mount point, the later mount hides the earlier one.
+        if path.is_relative_to(mount.mountpoint) and len(mount.mountpoint) >= len(disk[0]):
+            disk = mount.mountpoint, mount.fstype
     return disk[1] not in _LOCAL

@@ -14,16 +14,16 @@ class LlmHome:
         self.root = root
         self.config = root / "gateway.yaml"
         self.keys = root / "keys.json"
-        # Unless it is in Redis.
+        # Unused if the ledger is in Redis.
         self.ledger = root / "ledger.db"
         self.prompts = root / "prompts"
         self.evaluations = root / "evaluations"
         # One file for each replica that ever ran.
         self.audit = root / "audit"
-        # Sums of the audit log, which can be made again.
+        # Spending totals, which can be rebuilt from the audit log.
         self.spending = root / "spending.db"
 
     @classmethod
     def of(cls, platform: Platform) -> LlmHome:
-        """The paths in an installation."""
+        """Returns the gateway's paths for an installation."""
         return cls(platform.home.root / "llm")

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 LEAST_FREE = 2 * 2**30
-"""How many bytes of its disk should be free."""
+"""The recommended minimum free space on the home's disk, in bytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class Home:
     root: Path
 
     def make(self) -> Path:
-        """Creates the home, if it is new, for its owner alone: it gets keys and all data."""
+        """Creates the home if needed, with owner-only access because it holds keys and data."""
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
         return self.root
 
@@ -43,27 +43,27 @@ class Home:
     snapshots = _Place("snapshots")
     """Copies of the stream workers' checkpoints, for all nodes."""
     gallery = _Place("gallery/gallery.db")
-    """Gallery's database."""
+    """The model registry's database."""
     catalog = _Place("control/catalog.db")
     """The catalog of resources and definitions."""
     changes = _Place("control/changes.jsonl")
-    """The record of changes that leave no new resource or version."""
+    """The audit log for changes that do not create a resource or version."""
     features_index = _Place("control/features.db")
     """The index of the catalog's features; rebuilt if missing."""
     levels = _Place("control/levels.db")
-    """How the requests to each model ended."""
+    """Request outcome counts per model, for SLOs."""
     inputs = _Place("control/inputs.db")
-    """What each model read and answered, in bins."""
+    """Histograms of each model's inputs and predictions."""
     alerts = _Place("control/alerts.db")
     """Alerts, and which of them are silenced."""
     outbox = _Place("control/outbox.db")
-    """The messages about alerts, for each receiver."""
+    """Alert notifications, per receiver."""
     services = _Place("control/services.json")
     """The optional services that run whenever the platform does."""
     artifacts = _Place("artifacts")
     """Packages by digest."""
     copies = _Place("copies")
-    """This node's copies of what is on object storage; fetched again if missing."""
+    """This node's object storage cache; fetched again if missing."""
     keys = _Place("keys/keys.json")
     """API keys by digest."""
     operator_key = _Place("keys/operator")
@@ -71,9 +71,9 @@ class Home:
     signing_key = _Place("keys/signing")
     """The private key that signs exported model versions, mode 0600."""
     run = _Place("run")
-    """What is running: pids, locks, the cluster record, logs."""
+    """Runtime state: pids, locks, the cluster record, logs."""
     copied = _Place("run/copied")
-    """Exists if another node has the home, and this one copies of its files."""
+    """A marker that this node holds only a copy of another node's home."""
     ray_log = _Place("run/ray.log")
     """The output of the Ray head."""
     cluster = _Place("run/cluster.json")
@@ -87,11 +87,11 @@ class Home:
     spool = _Place("run/predictions")
     """Prediction records on their way to the lake."""
     work = _Place("run/work")
-    """Files and results of work that the control API does for others."""
+    """Uploads and results for the control API's background operations."""
     training = _Place("runs")
     """Folders of training runs."""
     steps = _Place("steps")
-    """Outputs of training steps; made again if missing."""
+    """Outputs of training steps; recomputed if missing."""
     training_sets = _Place("training-sets")
     """Joined training sets and their records."""
     statistics = _Place("statistics")
@@ -103,8 +103,8 @@ class Home:
     gateway = _Place("llm/gateway.yaml")
     """The configuration of the GenAI Gateway."""
     provider_secrets = _Place("run/provider-secrets.json")
-    """The secrets that it names as variables, mode 0600."""
+    """Provider secrets that the gateway configuration references, mode 0600."""
     tracking = _Place("mlflow")
     """The runs and artifacts of MLflow's clients."""
     reports = _Place("reports")
-    """Reports of commands, for people."""
+    """Human-readable reports written by commands."""

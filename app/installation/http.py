@@ -52,36 +52,36 @@ def open_client(platform: Platform) -> Iterator[httpx.Client]:
 
 
 def ask_service(platform: Platform, path: str, body: Any) -> Any:
-    """Sends a POST request and returns the response; raises a problem response as an error.
+    """Posts JSON to the service and returns the decoded response; raises on an error status.
 
-    Raises Unavailable if the service does not answer.
+    Raises Unavailable if the service is not responding.
     """
     import httpx
 
     text = json.dumps(body).encode()  # httpx would refuse NaN
     with open_client(platform) as client:
         try:
-            answer = client.post(path, content=text, headers=_JSON)
+            response = client.post(path, content=text, headers=_JSON)
         except httpx.HTTPError as error:
             raise Unavailable(
-                f"{client.base_url} does not answer: {error}", "Run: tondo status"
+                f"{client.base_url} is not responding: {error}", "Run: tondo status"
             ) from error
-    if answer.status_code >= 400:
-        raise problem(answer)
-    return answer.json()
+    if response.status_code >= 400:
+        raise problem(response)
+    return response.json()
 
 
-def problem(answer: Any) -> TondoError:
-    """The error that a response with an error status stands for."""
+def problem(response: Any) -> TondoError:
+    """Converts an HTTP error response to the matching TondoError."""
     try:
-        problem = answer.json()
+        problem = response.json()
         what = str(problem.get("detail") or problem.get("title"))
         hint = str(problem.get("hint", ""))
     except (ValueError, AttributeError):
-        what, hint = f"HTTP {answer.status_code}: {answer.text[:200]}", ""
-    kind = _ERRORS.get(answer.status_code, AppError)
-    if answer.status_code == 500:
+        what, hint = f"HTTP {response.status_code}: {response.text[:200]}", ""
+    kind = _ERRORS.get(response.status_code, AppError)
+    if response.status_code == 500:
         return ServerError(what, hint or "Run: tondo status")
-    if answer.status_code in (429, 502, 503, 504):
+    if response.status_code in (429, 502, 503, 504):
         kind, hint = Unavailable, hint or "Try again. If the error persists, run tondo status."
     return kind(what, hint)

@@ -25,7 +25,7 @@ def missing_clients(settings: Settings) -> Iterator[SettingsError]:
 
 
 def required_extras(settings: Settings) -> frozenset[str]:
-    """The extras that have the clients of an installation's servers."""
+    """Returns the package extras that provide the clients for the configured servers."""
     modules = (module for _, module in _required(settings))
     return frozenset(EXTRAS[module.partition(".")[0]] for module in modules)
 

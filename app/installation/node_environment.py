@@ -1,4 +1,4 @@
-"""The variables with which Ray starts on a machine that is one of several."""
+"""Environment variables for starting Ray on the nodes of a multi-node cluster."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def node_environment(settings: Settings) -> dict[str, str]:
 
 
 def machine_environment(settings: Settings, config: Path | None) -> dict[str, str]:
-    """The variables for this machine, whose folder for sockets is created.
+    """Returns this machine's environment variables, and creates its socket folder.
 
     Raises SettingsError if that folder belongs to another user.
     """
@@ -38,7 +38,7 @@ def machine_environment(settings: Settings, config: Path | None) -> dict[str, st
         what = f"{LOCAL} belongs to another user"
         raise SettingsError(what, "Start Ray as that user, or remove the folder.")
     variables = node_environment(settings)
-    # `ray down` ends Ray on the head only. The other machines notice within Ray's own minute.
+    # `ray down` stops only the head. With Ray's default timeout, workers exit within a minute.
     del variables[_WITHOUT_HEAD]
     variables["RAY_AUTH_MODE"] = os.environ.get("RAY_AUTH_MODE", "token")
     variables["TONDO_HOME"] = str(settings.home)

@@ -1,8 +1,7 @@
-"""What the other nodes of a cluster need of a home, if each node has a disk of its own.
+"""Replicates essential home files to nodes that do not share the home's disk.
 
-The home is on the machine of Ray's head. That machine publishes a few files through Ray, and
-processes on other nodes keep copies of them at the same place on their own disk. A new machine that
-replaces the head's begins with such copies too.
+The home lives on the Ray head node, which publishes a few files through Ray. Other nodes copy them
+to the same paths on their own disks. A replacement head node also starts from these copies.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ _SHARED = SharedValues(b"tondo")
 _CLUSTER, _LATEST = "cluster", "latest"
 _POLL_S = 0.5
 _HEAD = "node:__internal_head__"
-"""What only the node of Ray's head has."""
+"""The Ray resource that only the head node has."""
 _PRESENT = 0.001
-"""The share of a node that something takes which only has to be there."""
+"""A nominal resource amount, used only to pin a task or actor to a node."""
 _log = logging.getLogger("tondo.nodes")
 
 
@@ -45,7 +44,7 @@ def _published(home: Home) -> dict[str, Path]:
 
 
 class Publisher:
-    """Tells other nodes what has changed in the files of the home on this node."""
+    """Publishes changed home files to the other nodes."""
 
     def __init__(self, home: Home) -> None:
         self._files = _published(home)
@@ -78,7 +77,7 @@ class Follower:
         self._latest = b""
 
     def look(self) -> None:
-        """Writes what was published since the last call, unless this node has got the home."""
+        """Copies newly published files, unless this node now owns the home."""
         if not self._copied.exists():
             return
         latest = _SHARED.get(_LATEST)
@@ -92,7 +91,7 @@ class Follower:
 
 
 def claim(cluster: str) -> None:
-    """Tells other nodes that a platform is up, and the id of its cluster's record."""
+    """Announces to other nodes that the platform is up with the given cluster id."""
     _SHARED.put(_CLUSTER, cluster.encode())
 
 
@@ -102,54 +101,54 @@ def disown() -> None:
 
 
 def claimed() -> str | None:
-    """The id of the running platform's cluster; None if other nodes need nothing of its home."""
+    """Returns the announced cluster id, or None if the home is not being replicated."""
     cluster = _SHARED.get(_CLUSTER)
     return None if cluster is None else cluster.decode()
 
 
 def without_home(home: Home) -> dict[str, str]:
-    """The live nodes that do not share the disk of the home: their ids by their addresses."""
+    """Maps the address of each live node that does not share the home to its node id."""
     if is_shared(home.root) or claimed() is None:
         return {}
     nodes = [node for node in _nodes() if node["Alive"]]
-    near = {node["NodeManagerAddress"] for node in nodes if _HEAD in node["Resources"]}
-    apart = [node for node in nodes if near and node["NodeManagerAddress"] not in near]
-    return {node["NodeManagerAddress"]: node["NodeID"] for node in apart}
+    heads = {node["NodeManagerAddress"] for node in nodes if _HEAD in node["Resources"]}
+    others = [node for node in nodes if heads and node["NodeManagerAddress"] not in heads]
+    return {node["NodeManagerAddress"]: node["NodeID"] for node in others}
 
 
 def beside(home: Home) -> dict[str, Any]:
-    """Ray's options for what needs all of the home; none if every node has it."""
+    """Returns Ray options that pin work to the home's node; empty if all nodes share the home."""
     is_everywhere = is_shared(home.root) or claimed() is None
     return {} if is_everywhere else {"resources": {_HEAD: _PRESENT}}
 
 
 def kept_near(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options of a task that reads and writes files of the home.
+    """Returns task options that schedule the task on a node with access to the home.
 
-    Raises Conflict if only nodes without these files have what it needs: it would wait for ever.
+    Raises Conflict if that node lacks the requested resources, since the task would never start.
     """
     if not without_home(home):
         return dict(options)
     node = next(node for node in _nodes() if node["Alive"] and _HEAD in node["Resources"])
     kind = options.get("accelerator_type")
-    needed = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
-    needed |= {"memory": options.get("memory", 0), f"accelerator_type:{kind}": kind and _PRESENT}
-    lacking = [
-        name for name, size in needed.items() if size and size > node["Resources"].get(name, 0)
+    required = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
+    required |= {"memory": options.get("memory", 0), f"accelerator_type:{kind}": kind and _PRESENT}
+    missing = [
+        name for name, size in required.items() if size and size > node["Resources"].get(name, 0)
     ]
     selector = options.get("label_selector", {})
     labels = [f"{n}={value}" for n, value in selector.items() if not is_selected(node, {n: value})]
-    if lacking or labels:
-        named = ", ".join(lacking + labels)
+    if missing or labels:
+        names = ", ".join(missing + labels)
         raise Conflict(
-            f"the machine with the files of the platform lacks {named}",
-            "Use a larger one for Ray's head, or set TONDO_HOME to a folder that all nodes share.",
+            f"the head node, which stores the platform's files, lacks {names}",
+            "Use a larger head node, or set TONDO_HOME to a folder that all nodes share.",
         )
     return {**options, **beside(home)}
 
 
 def has_home(home: Home) -> bool:
-    """Whether the home belongs on the disk of this process."""
+    """Returns whether this process is on the head node, or the home is on a shared disk."""
     import ray
 
     return is_shared(home.root) or str(ray.util.get_node_ip_address()) in {
@@ -169,14 +168,14 @@ def bring_near(home: Home) -> None:
 
 @contextmanager
 def moving(home: Home) -> Iterator[None]:
-    """Held by the one process that may change whose home is on this disk."""
+    """Holds the lock for switching this node's home between primary and copy."""
     home.run.mkdir(parents=True, exist_ok=True)
     with locked(home.run / "copied.lock"):
         yield
 
 
 def _is_of(home: Home, cluster: str) -> bool:
-    """Whether this disk has the whole home of the platform that is up."""
+    """Returns whether this disk holds the given cluster's primary home."""
     with suppress(OSError, ValueError, KeyError):
         recorded: str = orjson.loads(home.cluster.read_bytes())["id"]
         return recorded == cluster and not home.copied.exists()
@@ -186,22 +185,22 @@ def _is_of(home: Home, cluster: str) -> bool:
 def keep(
     work: Callable[[], object],
     every_s: float = _POLL_S,
-    problem: str = "files of the home cannot be copied",
+    problem: str = "cannot copy the home's files",
 ) -> None:
-    """Does some work now, and again and again until the process ends.
+    """Calls ``work`` now and then every ``every_s`` seconds, in a daemon thread.
 
-    ``problem`` begins the warning if it fails.
+    Failures are logged as warnings prefixed with ``problem``.
     """
 
     def repeat() -> None:
-        pause, warned = threading.Event(), ""
+        pause, last_error = threading.Event(), ""
         while True:
             try:
                 work()
-                warned = ""
-            except Exception as error:  # while Ray's head or the storage is away, say
-                if warned != str(error):
-                    warned = str(error)
+                last_error = ""
+            except Exception as error:  # for example, the Ray head or object storage is down
+                if last_error != str(error):
+                    last_error = str(error)
                     _log.warning("%s: %s", problem, error)
             pause.wait(every_s)
 

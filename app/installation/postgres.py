@@ -1,4 +1,4 @@
-"""The databases of all stores in one PostgreSQL, each in a schema of its own."""
+"""The PostgreSQL state database, with one schema per store."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from tondo.training.gallery.database import Connection, Database, DialectSql, Ro
 from tondo.training.gallery.database_file import empty_tables
 
 _TAKEOVER_S = 9.0
-"""How long a new writer waits for the lock of one that may have died."""
+"""Seconds that a new writer waits for the previous writer's lock to be released."""
 _SPARE = 2
-"""So many connections to a schema are kept for those who read next."""
+"""The maximum number of idle reader connections pooled per schema."""
 _Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
 class PostgresSchema(Database):
-    """A schema for one store, which its first writer creates.
+    """A store's schema, created by its first writer.
 
-    The only writer holds a lock that ends with its session, and writes in that session alone. It
-    goes on after an outage, unless there was another one meanwhile.
+    The single writer holds a session-level lock and writes only in that session. It resumes after
+    an outage unless another writer took over in the meantime.
     """
 
     url: str
@@ -75,19 +75,19 @@ class PostgresSchema(Database):
             return str(_only(db.execute("SELECT writer FROM about")))
 
     def take_spare(self) -> Link | None:
-        """A connection that was given back, if there is any."""
+        """Takes an idle connection from the pool; returns None if there is none."""
         with suppress(IndexError):
             return self._spare.pop()
         return None
 
     def connect(self) -> Link:
-        """A new connection."""
+        """Opens a new connection to this schema."""
         link = connected(self.url, self.password_file)
         link.execute(f"SET search_path = {self.name}".encode())
         return link
 
     def give_back(self, link: Link) -> None:
-        """Keeps a connection for the next who needs one, or closes it."""
+        """Returns a connection to the pool, or closes it if it is busy or the pool is full."""
         is_idle = link.info.transaction_status == pq.TransactionStatus.IDLE
         if is_idle and len(self._spare) < _SPARE:
             self._spare.append(link)
@@ -100,16 +100,16 @@ def _is_created(db: Connection) -> bool:
 
 
 class _Session(Connection):
-    """Connects again after an outage, but never within a transaction."""
+    """A read-only session that reconnects after an outage, but never inside a transaction."""
 
     dialect = "postgres"
     _may_write = False
 
-    def __init__(self, place: PostgresSchema) -> None:
-        self._place = place
+    def __init__(self, schema: PostgresSchema) -> None:
+        self._place = schema
         self._is_inside = False
         with _errors():
-            self._link = (not self._may_write and place.take_spare()) or self._connect()
+            self._link = (not self._may_write and schema.take_spare()) or self._connect()
 
     def _connect(self) -> Link:
         return self._place.connect()
@@ -124,15 +124,15 @@ class _Session(Connection):
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> psycopg.Cursor[Any]:
         values = list(rows)
 
-        def ask(link: Link) -> psycopg.Cursor[Any]:
+        def run(link: Link) -> psycopg.Cursor[Any]:
             cursor = link.cursor()
             cursor.executemany(sql.encode(), values)
             return cursor
 
-        return self._ask(ask)
+        return self._ask(run)
 
     def transaction(self) -> AbstractContextManager[None]:
-        raise Unavailable(f"{self._place} was opened only to read")
+        raise Unavailable(f"{self._place} was opened read-only")
 
     @contextmanager
     def snapshot(self) -> Iterator[None]:
@@ -149,7 +149,7 @@ class _Session(Connection):
         self.execute("UPDATE about SET format = $1", (version,))
 
     def close(self) -> None:
-        """Gives the connection back."""
+        """Returns the connection to the pool."""
         self._place.give_back(self._link)
 
     def _begin(self, sql: str) -> psycopg.Cursor[Any]:
@@ -163,10 +163,10 @@ class _Session(Connection):
         finally:
             self._is_inside = False
 
-    def _ask(self, ask: Callable[[Link], _Result]) -> _Result:
+    def _ask(self, run: Callable[[Link], _Result]) -> _Result:
         with _errors():
             try:
-                return ask(self._link)
+                return run(self._link)
             except psycopg.errors.ReadOnlySqlTransaction:
                 self._link.close()  # the address may lead to another server now
                 raise
@@ -175,22 +175,22 @@ class _Session(Connection):
                     raise
             self._link.close()
             self._link = self._connect()
-            return ask(self._link)
+            return run(self._link)
 
 
 class _OnlyWriter(_Session):
-    """Holds the lock of the only writer, which the server releases when the session ends.
+    """A session that holds the exclusive writer lock until it disconnects.
 
-    The session has a mark, without which no transaction begins: with a pooler it could be another
-    one, or that of two writers.
+    Each transaction first checks a session token, because a connection pooler could swap the
+    session or share it between writers.
     """
 
     _may_write = True
     _term = 0
 
-    def __init__(self, place: PostgresSchema) -> None:
+    def __init__(self, schema: PostgresSchema) -> None:
         self._mark = uuid4().hex
-        super().__init__(place)
+        super().__init__(schema)
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -206,7 +206,7 @@ class _OnlyWriter(_Session):
         self._end("COMMIT")
 
     def begin_term(self, who: str) -> None:
-        """Says who writes from now on."""
+        """Starts a new term and records ``who`` as its writer."""
         query = "UPDATE about SET term = term + 1, writer = $1 RETURNING term"
         self._term = _only(self.execute(query, (who,)))
 
@@ -229,14 +229,14 @@ class _OnlyWriter(_Session):
             if self._term and self._term != _about(link, b"term"):
                 raise Conflict(
                     f"another process has written to {self._place} since the connection was lost",
-                    "Start this one again.",
+                    "Restart this process.",
                 )
         except psycopg.errors.LockNotAvailable:
             holder = _about(link, b"writer") or "another process"
             link.close()
             raise Conflict(
                 f"{self._place} is in use by {holder}",
-                "Wait until it ends. While the platform is up (tondo up), commands share a writer.",
+                "Wait for it to exit, or start the platform (tondo up) so commands share a writer.",
             ) from None
         except BaseException:
             link.close()
@@ -244,14 +244,14 @@ class _OnlyWriter(_Session):
         return link
 
 
-def _about(link: Link, what: bytes) -> Any:
-    with suppress(psycopg.errors.UndefinedTable):  # the first writer has only begun
-        return _only(link.execute(b"SELECT " + what + b" FROM about"))
+def _about(link: Link, column: bytes) -> Any:
+    with suppress(psycopg.errors.UndefinedTable):  # the first writer is still creating it
+        return _only(link.execute(b"SELECT " + column + b" FROM about"))
     return None
 
 
 def _only(rows: Rows) -> Any:
-    """The value of a result that has only one."""
+    """Returns the single value in a query result."""
     return rows.fetchone()[0]
 
 
@@ -261,21 +261,21 @@ def _errors() -> Iterator[None]:
         yield
     except psycopg.errors.ReadOnlySqlTransaction as error:
         raise Unavailable(
-            "the state database can only be read now; nothing was changed",
+            "the state database is read-only; nothing was changed",
             "If it is a standby, set state.url to the primary server.",
         ) from error
     except psycopg.errors.InsufficientPrivilege as error:
         raise Unavailable(
-            f"the state database refuses this: {_first_line(error)}",
-            "Its user needs the right to create schemas: GRANT CREATE ON DATABASE ... TO ...",
+            f"the state database denied access: {_first_line(error)}",
+            "Allow the database user to create schemas: GRANT CREATE ON DATABASE ... TO ...",
         ) from error
     except (psycopg.OperationalError, OSError) as error:
         raise Unavailable(
-            f"the state database does not answer: {_first_line(error)}",
+            f"the state database is not responding: {_first_line(error)}",
             "Check the server and the setting state.url. Predictions continue without it.",
         ) from error
     except psycopg.DataError as error:
-        what = f"the state database cannot store this: {_first_line(error)}"
+        what = f"the state database cannot store this value: {_first_line(error)}"
         raise BadInput(what) from error
 
 

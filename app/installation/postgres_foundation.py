@@ -48,6 +48,8 @@ CREATE FUNCTION typeof(value text) RETURNS text LANGUAGE sql IMMUTABLE AS
 CREATE FUNCTION instr(value text, part text) RETURNS integer LANGUAGE sql IMMUTABLE AS
     $$ SELECT strpos(substr(value, 2), part) $$;
 """
-"""What each schema has besides the tables of its store. ``about`` has one row: the version of the
-format, and who was the last only writer, with a number that grows with each.
+"""SQL for the support objects in every schema.
+
+``about`` has one row: the format version, the latest writer, and a term that increases with each
+new writer.
 """

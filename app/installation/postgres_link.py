@@ -1,4 +1,4 @@
-"""Connections to PostgreSQL that keep their session and do not wait for ever."""
+"""PostgreSQL connections with a dedicated session and a read timeout."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from tondo.app.errors import SettingsError
 
 _SILENT_S = 10.0
-"""A server that has sent nothing for so long is away."""
+"""Seconds without data after which the server is considered down."""
 _WATCH = {
     "keepalives_idle": 2,
     "keepalives_interval": 2,
     "keepalives_count": 3,
     "user_timeout": 8_000,
 }
-"""Both ends notice within 8 s that the other one has lost its power."""
+"""TCP keepalive settings that let either end detect a dead peer within 8 s."""
 _CLIENT: dict[str, str | int] = {
     "connect_timeout": 5,
     "application_name": "tondo",
@@ -32,12 +32,12 @@ _Result = TypeVar("_Result")
 
 
 def connected(url: str, password_file: str = "") -> Link:
-    """A new connection. Raises SettingsError if a pooler lends its session to others."""
+    """Opens a connection. Raises SettingsError if a pooler shares its session with others."""
     link = _opened(url, password_file)
     try:
         _check_session(link, lambda: _opened(url, password_file))
-        watch = "".join(f"SET tcp_{name} = {value};" for name, value in _WATCH.items())
-        link.execute(watch.encode())
+        keepalive_sql = "".join(f"SET tcp_{name} = {value};" for name, value in _WATCH.items())
+        link.execute(keepalive_sql.encode())
     except BaseException:
         link.close()
         raise
@@ -45,23 +45,23 @@ def connected(url: str, password_file: str = "") -> Link:
 
 
 def lent() -> SettingsError:
-    """The error of a connection whose session is not its own."""
+    """Returns the error for a connection whose session is shared by a pooler."""
     return SettingsError(
-        "state.url leads to a pooler whose clients share sessions, so that no lock could keep a"
+        "state.url points to a pooler whose clients share sessions, so locks cannot prevent a"
         " second process from writing",
-        "Set it to the address of the server itself, or of a pool with pool_mode=session.",
+        "Point state.url directly at the server, or at a pool with pool_mode=session.",
     )
 
 
 def _check_session(link: Link, open_other: Callable[[], Link]) -> None:
-    """Raises SettingsError if a pooler lends the session of an open connection to others.
+    """Raises SettingsError if a pooler shares this connection's session with other clients.
 
-    Poolers lend the one that was used last, or all in turn. Other clients can hide that by chance,
-    so the only writer looks again in each transaction.
+    Poolers reuse sessions in LIFO or round-robin order. Concurrent clients can mask either pattern,
+    so the writer checks again in each transaction.
     """
     session = _session(link)
     if session == link.info.backend_pid:
-        return  # a pooler would have given the connection a number of its own
+        return  # a pooler would have reported a different pid
     link.prepare_threshold = None  # a session may have the statements of its former client
     with closing(open_other()) as other:
         if _session(link) != session or _session(other) == session:
@@ -69,7 +69,7 @@ def _check_session(link: Link, open_other: Callable[[], Link]) -> None:
 
 
 def _session(link: Link) -> int:
-    """The number of the server's process that answers."""
+    """Returns the pid of the connection's server backend."""
     row: tuple[int] | None = link.execute(b"SELECT pg_backend_pid()").fetchone()
     assert row is not None
     return row[0]
@@ -88,28 +88,28 @@ def _opened(url: str, password_file: str) -> Link:
 
 
 class _Sum(Loader):
-    """The sum of whole numbers, which PostgreSQL gives another type."""
+    """Loads ``numeric`` values as int, since PostgreSQL uses that type for integer sums."""
 
     def load(self, data: Any) -> int:
         return int(bytes(data))
 
 
 class Link(psycopg.Connection[Any]):
-    """A connection that does not wait for ever."""
+    """A connection that times out if the server stops responding."""
 
     def wait(self, gen: Generator[Any, Any, _Result], *args: Any, **kwargs: Any) -> _Result:
         return super().wait(self._limited(gen), *args, **kwargs)
 
-    def _limited(self, answer: Generator[Any, Any, _Result]) -> Generator[Any, Any, _Result]:
-        end = time.monotonic() + _SILENT_S
+    def _limited(self, operation: Generator[Any, Any, _Result]) -> Generator[Any, Any, _Result]:
+        deadline = time.monotonic() + _SILENT_S
         try:
-            event = next(answer)
+            event = next(operation)
             while True:
                 if ready := (yield event):
-                    end = time.monotonic() + _SILENT_S
-                elif time.monotonic() > end:
+                    deadline = time.monotonic() + _SILENT_S
+                elif time.monotonic() > deadline:
                     self.close()
-                    raise psycopg.OperationalError(f"no answer within {_SILENT_S:.0f} s")
-                event = answer.send(ready)
+                    raise psycopg.OperationalError(f"no response within {_SILENT_S:.0f} s")
+                event = operation.send(ready)
         except StopIteration as done:
             return done.value  # type: ignore[no-any-return]

@@ -26,9 +26,9 @@ def requested_family(folder: Path) -> str | None:
 
 
 def stored_run(platform: Platform, text: str) -> Stored:
-    """The run with that name, or the one that made the version ``FAMILY[:VERSION|@ALIAS]``.
+    """Finds a run by name, unique name suffix, or the model version that it produced.
 
-    The end of a name is enough if it belongs to one run only. Raises NotFound.
+    A version is written ``FAMILY[:VERSION|@ALIAS]``. Raises NotFound if no run matches.
     """
     with platform.catalog() as catalog:
         if (run := catalog.find("Run", text)) is not None:
@@ -40,5 +40,5 @@ def stored_run(platform: Platform, text: str) -> Stored:
             names = [find_version(gallery, text).lineage.run_id]
     name = names[0] if len(names) == 1 else text
     if name not in stored:
-        raise NotFound(f"there is no run {text!r}", did_you_mean(text, stored, "runs"))
+        raise NotFound(f"run {text!r} not found", did_you_mean(text, stored, "runs"))
     return stored[name]

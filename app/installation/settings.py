@@ -42,9 +42,9 @@ SERVERS_VARIABLE = "TONDO_SERVERS_DIR"  # where the tests keep the servers that 
 URL_VARIABLE = "TONDO_URL"
 KEY_VARIABLE = "TONDO_API_KEY"
 PROJECT_VARIABLE = "TONDO_PROJECT"
-"""Names the project that commands work for, wherever they run."""
+"""Selects the project for commands, regardless of the working directory."""
 SUBMITTER_VARIABLE = "TONDO_SUBMITTER"
-"""Set by the platform in a job, to say whom the job acts for."""
+"""Set by the platform in each job to identify its submitter."""
 _NOT_SETTINGS = frozenset(
     {
         CONFIG_VARIABLE,
@@ -60,7 +60,7 @@ _NOT_SETTINGS = frozenset(
 Port = Annotated[int, Field(ge=1, le=65535)]
 _HttpUrl = Annotated[str, Field(pattern=r"^https?://[^\s/]+\S*$")]
 _PLACEHOLDER = re.compile("<[a-z]+>")
-"""What the files in ``configs`` have where only the user knows the value."""
+"""Matches the placeholders in ``configs`` files that the user must fill in."""
 _WholePath = Annotated[str, Field(pattern=r"^(/.*)?$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
@@ -96,8 +96,8 @@ class _Group(BaseModel):
     @classmethod
     def _nothing_left_to_fill_in(cls, data: Any) -> Any:
         for name, value in data.items() if isinstance(data, Mapping) else ():
-            if isinstance(value, str) and (left := _PLACEHOLDER.search(value)):
-                raise ValueError(f"write your own value in place of {left[0]} in {name}")
+            if isinstance(value, str) and (match := _PLACEHOLDER.search(value)):
+                raise ValueError(f"replace the placeholder {match[0]} in {name}")
         return data
 
 
@@ -139,7 +139,7 @@ class SignOnSettings(_Group):
         if self.issuer and not is_private(self.issuer):
             raise ValueError(f"issuer {self.issuer} must start with https:// unless on loopback")
         if bool(self.issuer) != bool(self.client_id):
-            raise ValueError("issuer and client_id need each other")
+            raise ValueError("issuer and client_id must be set together")
         return self
 
 
@@ -185,17 +185,17 @@ class ServingSettings(_Group):
 
     @property
     def places(self) -> tuple[int, ...]:
-        """The groups of replicas: the shared ones (0), and each tier that has its own."""
+        """The replica pools: 0 for the shared pool, plus each tier with dedicated replicas."""
         return (0, *sorted({int(tier) for tier in self.own_tiers.split(",") if tier}))
 
     @property
     def redundant_replicas(self) -> int:
-        """The fewest replicas of a group that serves a model of tier 1 or 2."""
+        """The minimum replica count for a pool that serves a tier 1 or 2 model."""
         return 2 if self.replicas == "auto" else self.replicas
 
     @property
     def most_replicas(self) -> int:
-        """The most replicas of a group."""
+        """The maximum replica count per pool."""
         return max(self.redundant_replicas, self.max_replicas)
 
     @model_validator(mode="after")
@@ -210,7 +210,7 @@ class ServingSettings(_Group):
 
 
 class StateSettings(_Group):
-    """The database of resources, model versions and tables; without one, files in the home."""
+    """The database for resources, model versions and tables. Defaults to files in the home."""
 
     url: Annotated[str, Field(pattern=r"^(postgresql://.*)?$")]
     password_file: _WholePath
@@ -226,16 +226,16 @@ class StateSettings(_Group):
         """The address for SQLAlchemy, with the password; empty without a database."""
         if not self.url:
             return ""
-        place = self.url.removeprefix("postgresql://")
+        address = self.url.removeprefix("postgresql://")
         if self.password_file:
-            user, _, host = place.rpartition("@")
+            user, _, host = address.rpartition("@")
             password = quote(Path(self.password_file).read_text().strip(), safe="")
-            place = f"{user}:{password}@{host}"
-        return f"postgresql+psycopg://{place}"
+            address = f"{user}:{password}@{host}"
+        return f"postgresql+psycopg://{address}"
 
 
 class StorageSettings(_Group):
-    """The object storage of tables and model packages; without one, folders in the home.
+    """Object storage for tables and model packages. Defaults to folders in the home.
 
     ``cache_bytes`` limits the copies that each node keeps.
     """
@@ -253,7 +253,7 @@ class ControlSettings(_Group):
 
 
 class AlertSettings(_Group):
-    """Who is told of alerts. The secret that signs them is in a separate file."""
+    """Alert receivers. The webhook signing secret is stored in a separate file."""
 
     webhook_url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
     webhook_secret_file: _WholePath
@@ -261,7 +261,7 @@ class AlertSettings(_Group):
 
     @property
     def has_receiver(self) -> bool:
-        """Whether anybody is told."""
+        """Whether any alert receiver is configured."""
         return bool(self.webhook_url or self.receivers_file)
 
 
@@ -301,7 +301,7 @@ class StreamSettings(_Group):
 
 
 class LakeSettings(_Group):
-    """Which rows ingest accepts, how long the lake keeps its history, and who else lists it."""
+    """The lake's ingestion limits, history retention and external catalog."""
 
     future_tolerance_s: Annotated[int, Field(ge=0)]
     snapshots_h: Annotated[int, Field(ge=1)]
@@ -358,7 +358,7 @@ class TrainingSettings(_Group):
 
 
 class ModelSettings(_Group):
-    """Whose exported model versions are accepted, by the public keys of their installations."""
+    """The public keys of the installations whose exported models are trusted."""
 
     trusted_keys: Annotated[
         str,
@@ -368,7 +368,7 @@ class ModelSettings(_Group):
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """The trusted keys, one by one."""
+        """The trusted keys as a tuple."""
         return tuple(key.strip() for key in self.trusted_keys.split(",") if key)
 
 
@@ -405,7 +405,7 @@ class Settings(_Group):
 
     @property
     def fewest_replicas(self) -> int:
-        """The fewest replicas of a group that has no model of tier 1 or 2."""
+        """The minimum replica count for a pool with no tier 1 or 2 model."""
         is_on_demand = self.serving.replicas == "auto" and self.http.is_local
         return 1 if is_on_demand else self.serving.redundant_replicas
 
@@ -413,7 +413,7 @@ class Settings(_Group):
     def _all_or_nothing_shared(self) -> Settings:
         """A table's files and its catalog must be backed up, and reached, together."""
         if bool(self.state.url) != bool(self.storage.url):
-            raise ValueError("state.url and storage.url need each other: set both, or none")
+            raise ValueError("state.url and storage.url must be set together")
         return self
 
     @model_validator(mode="after")
@@ -465,21 +465,21 @@ def load_settings(
     """
     environ = os.environ if environ is None else environ
     file = config or environ.get(CONFIG_VARIABLE)
-    written = _read(Path(file)) if file else {}
-    data = _overlaid(_defaults(), written, str(file))
+    overrides = _read(Path(file)) if file else {}
+    data = _overlaid(_defaults(), overrides, str(file))
     settings = checked_settings(_with_environment(data, environ))
     if file:
-        _warn_of_misread(written, settings, str(file))
+        _warn_of_misread(overrides, settings, str(file))
     try:
         home = (directory or Path.cwd()) / settings.home.expanduser()
     except RuntimeError as error:
         what = f"setting home = {str(settings.home)!r}: {error}"
-        raise SettingsError(what, "Write the full path.") from None
+        raise SettingsError(what, "Use an absolute path.") from None
     return settings.model_copy(update={"home": Path(os.path.abspath(home))})
 
 
-def _warn_of_misread(written: Mapping[str, Any], settings: Settings, file: str) -> None:
-    for path, value, used in misread_values(written, settings.model_dump(mode="json")):
+def _warn_of_misread(overrides: Mapping[str, Any], settings: Settings, file: str) -> None:
+    for path, value, used in misread_values(overrides, settings.model_dump(mode="json")):
         key = ".".join(map(str, path))
         if value is not None:
             _log.warning("%s: %s is %s, which is read as %g", file, key, str(value).lower(), used)
@@ -488,28 +488,28 @@ def _warn_of_misread(written: Mapping[str, Any], settings: Settings, file: str) 
 
 
 def config_file(config: Path | None, environ: Mapping[str, str]) -> str:
-    """The whole path of the settings file that applies, or ""."""
+    """Returns the absolute path of the active settings file, or ""."""
     file = config or environ.get(CONFIG_VARIABLE)
     return str(Path(file).absolute()) if file else ""
 
 
 def elsewhere() -> tuple[str, str] | None:
-    """The address of the installation that commands work with, if it is elsewhere, and a key."""
+    """Returns the remote installation's URL and API key, or None if ``TONDO_URL`` is unset."""
     url = os.environ.get(URL_VARIABLE, "")
     return (url, os.environ.get(KEY_VARIABLE, "")) if url else None
 
 
 def recorded_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
     """The settings of a running platform, with defaults for those that its release did not have."""
-    whole = {**_defaults(), "home": home}
-    for name, default in whole.items():
+    merged = {**_defaults(), "home": home}
+    for name, default in merged.items():
         if isinstance(default, dict):
-            whole[name] = {**default, **data.get(name, {})}
-    return checked_settings(whole)
+            merged[name] = {**default, **data.get(name, {})}
+    return checked_settings(merged)
 
 
 def checked_settings(data: Mapping[str, Any]) -> Settings:
-    """Settings from data; raises SettingsError naming the first wrong key."""
+    """Validates raw settings. Raises SettingsError naming the first invalid key."""
     try:
         return validated(Settings, data)
     except ValidationError as error:
@@ -520,38 +520,38 @@ _FIXED = re.compile(
     r"(ray|dashboard|metrics|state|storage)\.|http\.(host|port)|online\.store|stream\.log"
     r"|serving\.(haproxy_\w+|first_replica_port|last_replica_port)"
 )
-"""What processes that a restart keeps have read, and where data are."""
+"""Settings that a restart cannot change: data locations, and those read by Ray or HAProxy."""
 
 
 def changed_settings(
     running: Settings, file: Path | None, environ: Mapping[str, str] | None = None
 ) -> tuple[Settings, list[str], list[str]]:
-    """The settings of a running platform with what a file and the environment say now.
+    """Applies the current settings file and environment to a running platform's settings.
 
-    Also returns which have changed, and which have not because that needs a new start.
+    Returns the new settings, the keys that were applied, and the keys that need a full shutdown.
     """
     before = running.model_dump(mode="json")
     data = _overlaid(before, _read(file), str(file)) if file else before
     data = _with_environment(data, os.environ if environ is None else environ)
-    wanted = checked_settings({**data, "home": before["home"], "bench": before["bench"]})
-    applied, waiting = list[str](), list[str]()
-    for group, values in wanted.model_dump(mode="json", exclude={"home", "bench"}).items():
+    desired = checked_settings({**data, "home": before["home"], "bench": before["bench"]})
+    applied, deferred = list[str](), list[str]()
+    for group, values in desired.model_dump(mode="json", exclude={"home", "bench"}).items():
         for name, value in values.items():
             if value != before[group][name]:
                 key = f"{group}.{name}"
-                (waiting if _FIXED.match(key) else applied).append(key)
+                (deferred if _FIXED.match(key) else applied).append(key)
                 before[group][name] = before[group][name] if _FIXED.match(key) else value
-    return checked_settings(before), applied, waiting
+    return checked_settings(before), applied, deferred
 
 
 def chosen_settings(settings: Settings) -> str:
-    """Those that are not the defaults, as text. Of addresses only the host: they may be secret."""
-    usual, chosen = _defaults(), settings.model_dump(mode="json", exclude={"home", "bench"})
+    """Formats the non-default settings, reducing URLs to their host to avoid leaking secrets."""
+    defaults, current = _defaults(), settings.model_dump(mode="json", exclude={"home", "bench"})
     return ", ".join(
         f"{group}.{name}={_host(str(value))}"
-        for group, values in chosen.items()
+        for group, values in current.items()
         for name, value in values.items()
-        if value != usual[group][name]
+        if value != defaults[group][name]
     )
 
 
@@ -572,7 +572,7 @@ def variables() -> dict[str, str]:
 
 @cache
 def _defaults() -> dict[str, Any]:
-    """The settings to start from, which a process reads once, however often it opens a home."""
+    """Returns the default settings, read once per process."""
     return _read(_DEFAULTS)
 
 
@@ -594,33 +594,35 @@ def _read(path: Path) -> dict[str, Any]:
     return data
 
 
-def _overlaid(base: dict[str, Any], over: Mapping[str, Any], where: str) -> dict[str, Any]:
+def _overlaid(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> dict[str, Any]:
     merged = dict(base)
-    for key, value in over.items():
+    for key, value in overrides.items():
         if key not in base:
             raise SettingsError(
-                f"{where}: there is no setting {key!r}", did_you_mean(key, base, "settings")
+                f"{source}: unknown setting {key!r}", did_you_mean(key, base, "settings")
             )
         if value is None:  # such as a group whose every line is commented out
             continue
         if isinstance(base[key], dict):
             if not isinstance(value, Mapping):
-                raise SettingsError(f"{where}: {key} is a group", f"Known: {', '.join(base[key])}.")
-            value = _overlaid(base[key], value, where)
+                raise SettingsError(
+                    f"{source}: {key} is a group", f"Known: {', '.join(base[key])}."
+                )
+            value = _overlaid(base[key], value, source)
         merged[key] = value
     return merged
 
 
 def _with_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[str, Any]:
-    known = variables()
+    keys = variables()
     merged = copy.deepcopy(data)
     for name in sorted(n for n in environ if n.startswith(PREFIX) and n not in _NOT_SETTINGS):
-        if name not in known:
+        if name not in keys:
             raise SettingsError(
                 f"the environment variable {name} is not a setting",
-                did_you_mean(name, known, "variables"),
+                did_you_mean(name, keys, "variables"),
             )
-        *groups, setting = known[name].split(".")
+        *groups, setting = keys[name].split(".")
         (merged[groups[0]] if groups else merged)[setting] = environ[name]
     return merged
 
@@ -628,10 +630,10 @@ def _with_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[
 def _settings_error(error: ValidationError) -> SettingsError:
     first = error.errors()[0]
     key, value = ".".join(str(part) for part in first["loc"][:2]), first.get("input")
-    variable = next((v for v, known in variables().items() if known == key), "")
-    shown = "" if isinstance(value, Mapping | BaseModel) else f" = {value!r}"
+    variable = next((v for v, setting in variables().items() if setting == key), "")
+    suffix = "" if isinstance(value, Mapping | BaseModel) else f" = {value!r}"
     alternative = f", or set {variable}" if variable else ""
     return SettingsError(
-        f"setting{f' {key}' if key else 's'}{shown}: {first['msg'].removeprefix('Value error, ')}",
-        f"Set it in the file of --config{alternative}. {_DEFAULTS} lists every key.",
+        f"setting{f' {key}' if key else 's'}{suffix}: {first['msg'].removeprefix('Value error, ')}",
+        f"Set it in the --config file{alternative}. {_DEFAULTS} lists every key.",
     )

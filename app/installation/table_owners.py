@@ -22,7 +22,7 @@ _KINDS = ("Chain", "ModelFamily", "Project", "Source")
 
 
 def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
-    """Raises Conflict if applying the resources would give a project a table of another one.
+    """Raises Conflict if the resources would claim a table that another project owns.
 
     Only sources can share a table. What is already applied stays valid.
     """
@@ -41,11 +41,11 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
                 f"{resource.address}: the table {table} belongs to another project",
                 "Choose another name for table=.",
             )
-        letters = f"{table}{DEAD_LETTERS}"
-        if not before.of_sources(table) and _excludes(after.of_rows(letters), project):
+        dead_letters = f"{table}{DEAD_LETTERS}"
+        if not before.of_sources(table) and _excludes(after.of_rows(dead_letters), project):
             raise Conflict(
-                f"{resource.address}: its dead letters would go to {letters}, which belongs to "
-                "another project",
+                f"{resource.address}: its dead letters would go to {dead_letters}, "
+                "which belongs to another project",
                 "Choose another name for table=.",
             )
     new_logs = {log: project for log, project in after.logs.items() if log not in before.logs}
@@ -60,7 +60,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
 
 
 def predictions_table(platform: Platform, project: str, name: str) -> str:
-    """The table for a project's batch predictions: ``name``, with a prefix if another has that.
+    """Returns a project's batch predictions table, prefixed if another project owns ``name``.
 
     Raises Conflict for the project's own dead letters and prediction logs.
     """
@@ -91,7 +91,7 @@ def _table_of(resource: Resource) -> str:
 
 
 class _Owners:
-    """The projects of tables, as they would be with the ``added`` resources."""
+    """Looks up which projects own a table, as if the ``added`` resources were applied."""
 
     def __init__(self, platform: Platform, added: Iterable[Resource] = ()) -> None:
         self._platform = platform
@@ -120,11 +120,11 @@ class _Owners:
         return {summary.get(TABLE_PROJECT, "")} & self._projects
 
     def of_rows(self, table: str) -> set[str]:
-        """The projects that chose this name for a table of their own."""
+        """Returns the projects that use the table for a source or for batch predictions."""
         return self.of_sources(table) or self.of_batches(table)
 
     def of_any(self, table: str) -> set[str]:
-        """The projects that have the table, or else its name."""
+        """Returns the projects that own the table or, failing that, its name prefix."""
         return self.of_derived(table) or self.of_rows(table) or self.of_prefix(table)
 
     def batch_table(self, project: str, name: str) -> str | None:
@@ -139,7 +139,7 @@ class _Owners:
         return {self.logs.get(family_table(table), "")} & self._projects
 
     def of_prefix(self, table: str) -> set[str]:
-        """The projects whose prefix the table's name has."""
+        """Returns the projects whose prefix matches the table's name."""
         return {each for each in self._projects if prefix_for(each) == prefix_of(table)}
 
     def log_like_tables(self) -> list[str]:

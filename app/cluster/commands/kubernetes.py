@@ -1,4 +1,4 @@
-"""``tondo kubernetes``: manifests and the recipe of an image."""
+"""``tondo kubernetes``: generates manifests and a Dockerfile."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ def kubernetes(
     from tondo.app.installation.settings import load_settings
 
     settings = load_settings(config)
-    written = export(settings, folder, image)
-    for path in written.files:
+    exported = export(settings, folder, image)
+    for path in exported.files:
         say(str(path))
     files = {"ray-token": "$HOME/.ray/auth_token"}
-    files |= {name: shlex.quote(path) for name, path in written.secrets.items()}
-    given = " ".join(f"--from-file={name}={path}" for name, path in files.items())
+    files |= {name: shlex.quote(path) for name, path in exported.secrets.items()}
+    secret_flags = " ".join(f"--from-file={name}={path}" for name, path in files.items())
     if settings.alerts.webhook_url:
-        given += f' --from-literal={WEBHOOK}="${WEBHOOK}"'
-    note(f"for the passwords: kubectl create secret generic tondo {given}")
+        secret_flags += f' --from-literal={WEBHOOK}="${WEBHOOK}"'
+    note(f"create the secret: kubectl create secret generic tondo {secret_flags}")
     redis = head_redis(settings)
     if redis is not None and redis.is_cache:
         policy = "set its maxmemory-policy to noeviction"
-        note(f"Ray's head keeps its state in {redis.address}: {policy}")
+        note(f"the Ray head stores its state in {redis.address}: {policy}")

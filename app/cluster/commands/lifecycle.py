@@ -27,7 +27,7 @@ def up(
 ) -> None:
     """Start Ray and the platform's services.
 
-    Services that already run are left alone.
+    Services that are already running are left alone.
     """
     from tondo.app.cluster.service.starting import up as bring_up
 
@@ -53,19 +53,20 @@ def up(
 
 def restart(
     config: Annotated[
-        Path | None, typer.Option("--config", help="A settings file; by default that of `up`.")
+        Path | None,
+        typer.Option("--config", help="A settings file; defaults to the one `up` used."),
     ] = None,
 ) -> None:
     """Replace the platform's processes, for instance after an upgrade or with new settings.
 
-    Predictions continue meanwhile.
+    Predictions are still served during the restart.
     """
     from tondo.app.cluster.service.starting import restart as renew
 
     use_config(config)
     with progress("restart") as advance:
-        renewed = renew(platform(), advance)
-    say(renewed)
+        summary = renew(platform(), advance)
+    say(summary)
 
 
 def down() -> None:

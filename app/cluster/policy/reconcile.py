@@ -16,10 +16,10 @@ from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """One model as the replicas should serve it; ``tier`` 1 is the most important.
+    """A model that the replicas should serve; ``tier`` 1 has the highest priority.
 
-    An arm of a model is served under a name of its own. The model has the ``split`` that divides
-    its requests.
+    Each arm is served under its own name. The main model's ``split`` divides requests among the
+    arms.
     """
 
     model: str
@@ -32,10 +32,10 @@ class Served:
 
 @dataclass(frozen=True, slots=True)
 class Desired:
-    """The desired state: deployments, the digest of the feature services, and named actors.
+    """The desired state: deployments, the feature services' digest, and named actors.
 
-    ``own`` has the models that should have dedicated replicas, ``arms`` what experiments serve, by
-    model.
+    ``own`` lists the models that need dedicated replicas. ``arms`` maps models to their experiment
+    arms.
     """
 
     deployments: tuple[Deployment, ...] = ()
@@ -47,12 +47,13 @@ class Desired:
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """The observed state. ``targets`` holds a candidate per deployment, or why there is none.
+    """The observed cluster state.
 
-    ``pushed`` and ``pushed_services`` were pushed to the replicas last, as state ``generation``.
-    ``replicas`` is None while Serve does not answer. ``actors`` are the platform's live actors, and
-    ``crowded`` those of them that belong on another node. ``own`` are the dedicated replicas, None
-    if they are not known.
+    ``targets`` maps each deployment to its candidate, or to the reason it has none. ``pushed``,
+    ``pushed_services`` and ``generation`` describe the last push to the replicas. ``replicas`` is
+    None while Serve is not responding. ``actors`` are the live actors, and ``crowded`` is the
+    subset that should move to another node. ``own`` holds the dedicated replicas, or None if
+    unknown.
     """
 
     progress: Mapping[str, Progress] = field(default_factory=dict)
@@ -85,7 +86,7 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class StartActor:
-    """Start a named actor, unless it runs."""
+    """Start a named actor unless it is already running."""
 
     name: str
 
@@ -108,7 +109,7 @@ class MoveOwn:
 
 @dataclass(frozen=True, slots=True)
 class Remember:
-    """Store the progress of a deployment, unless it is no longer ``before``."""
+    """Save a deployment's progress if the stored value still equals ``before``."""
 
     deployment: str
     progress: Progress
@@ -121,9 +122,9 @@ Action = Validate | Push | StartActor | StopActor | MoveOwn | Remember
 def reconcile(
     desired: Desired, observed: Observed, now: int, *, staging_timeout: int = 60_000_000
 ) -> tuple[Action, ...]:
-    """The next actions towards the desired state; none when it is reached.
+    """Returns the next actions needed to reach the desired state, if any.
 
-    An action may be lost or done twice: the next call returns it again, or finds it done.
+    Actions are safe to lose or repeat: the next call returns whatever is still outstanding.
     """
     by_name = sorted(desired.deployments, key=lambda each: each.name)
     owners = {each.model: each.name for each in reversed(by_name)}  # of several, the first by name
@@ -138,19 +139,19 @@ def reconcile(
         outage = outage_of(deployment.model, after, observed.replicas)
         states[deployment.name] = after if outage == after.outage else replace(after, outage=outage)
         if owner != deployment.name:
-            hint = f"Give it another model name, or run: tondo delete Deployment/{deployment.name}"
+            hint = f"Use a different model name, or run: tondo delete Deployment/{deployment.name}"
             states[deployment.name] = replace(states[deployment.name], hint=hint)
     served = _models(desired, states)
-    own = desired.own & {each.model for each in served}
+    dedicated = desired.own & {each.model for each in served}
     if observed.own is not None:
         for deployment in desired.deployments:
-            where = served_by(deployment.model in own, observed.own.get(deployment.model))
-            states[deployment.name] = replace(states[deployment.name], apart=where)
+            placement = served_by(deployment.model in dedicated, observed.own.get(deployment.model))
+            states[deployment.name] = replace(states[deployment.name], apart=placement)
     return (
         *_remember(states, observed),
         *_validate(desired, states),
         *_push(served, desired.services, observed),
-        *_own(own, observed.own, {each.model: each.needs for each in reversed(by_name)}),
+        *_own(dedicated, observed.own, {each.model: each.needs for each in reversed(by_name)}),
         *map(StartActor, sorted(desired.actors - observed.actors)),
         *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
     )
@@ -179,16 +180,16 @@ def _push(models: tuple[Served, ...], services: str, observed: Observed) -> Iter
 
 
 def _own(
-    wanted: frozenset[str], present: Mapping[str, Own] | None, needs: Mapping[str, Needs]
+    desired: frozenset[str], present: Mapping[str, Own] | None, needs: Mapping[str, Needs]
 ) -> Iterator[Action]:
     if present is None:
         return
-    for model in sorted(wanted | present.keys()):
-        needed, own = needs.get(model, NOTHING), present.get(model)
-        stage = next_stage(model in wanted, own, needed)
+    for model in sorted(desired | present.keys()):
+        needed, replicas = needs.get(model, NOTHING), present.get(model)
+        stage = next_stage(model in desired, replicas, needed)
         if stage is not None:
-            # Those that are there keep what they have until they end.
-            yield MoveOwn(model, stage, needed if own is None else own.needs)
+            # Running replicas keep their current resources until they stop.
+            yield MoveOwn(model, stage, needed if replicas is None else replicas.needs)
 
 
 def _models(desired: Desired, states: Mapping[str, Progress]) -> tuple[Served, ...]:
@@ -203,11 +204,11 @@ def _models(desired: Desired, states: Mapping[str, Progress]) -> tuple[Served, .
 def _served(
     deployment: Deployment, progress: Progress, experiment: ServedArms | None
 ) -> tuple[Served, ...]:
-    """The current version, and those beside it: of a rollout, else of an experiment."""
-    now, new, spec, tier = progress.pushed, progress.beside, deployment.rollout, deployment.tier
-    if now is None:
+    """Returns the current version plus any rollout candidate or, failing that, experiment arms."""
+    pushed, new, spec, tier = progress.pushed, progress.beside, deployment.rollout, deployment.tier
+    if pushed is None:
         return ()
-    current = Served(deployment.model, now.version, now.digest, tier)
+    current = Served(deployment.model, pushed.version, pushed.digest, tier)
     stage = None if new is None else stage_at(spec, progress.stage)
     if new is None or spec is None or stage is None:
         if experiment is None:
@@ -218,16 +219,16 @@ def _served(
         )
         return replace(current, split=split), *arms
     name = served_as(deployment.model, stage.arm)
-    beside = Served(name, new.version, new.digest, tier, stage.arm)
+    candidate = Served(name, new.version, new.digest, tier, stage.arm)
     if progress.phase == STAGING:
-        return current, beside
+        return current, candidate
     salt = f"{deployment.name}:{new.version}"
     split = split_of(spec, stage, deployment.model, salt, deployment.late_us)
-    return replace(current, split=split), beside
+    return replace(current, split=split), candidate
 
 
 def _differs(models: Sequence[Served], replica: Replica, generation: int) -> bool:
-    """Whether a replica holds another state than the one that was pushed, or an older one.
+    """Returns whether a replica's state differs from the last push or predates it.
 
     A model that it rejected with a reason does not count: pushing again would not help.
     """

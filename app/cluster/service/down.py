@@ -60,9 +60,13 @@ def _leave(home: Home, cluster: Cluster, report: Advance) -> str:
         home.cluster.unlink(missing_ok=True)
         return f"down: left the cluster at {cluster.address}, which keeps running"
     report("stopping Ray", 1, _STEPS)
-    ended = forget(home, cluster)
+    stopped_count = forget(home, cluster)
     report("done", _STEPS, _STEPS)
-    return f"down: {ended} processes stopped" if ended else "nothing to do: it had already stopped"
+    return (
+        f"down: {stopped_count} processes stopped"
+        if stopped_count
+        else "nothing to do: it had already stopped"
+    )
 
 
 def await_stop(home: Home) -> None:
@@ -76,15 +80,15 @@ def await_stop(home: Home) -> None:
         signal.signal(number, lambda *_: stop.set())
     while running_cluster(home.cluster) and not stop.wait(1.0):
         pass
-    # `tondo down` removes the record once Ray has ended.
+    # `tondo down` removes the cluster file once Ray has exited.
     for _ in range(int(_GRACE_SECONDS)):
         if not home.cluster.exists() or stop.wait(1.0):
             return
-    raise Unavailable("Ray has ended unexpectedly", f"Read {home.ray_log}.")
+    raise Unavailable("Ray exited unexpectedly", f"Read {home.ray_log}.")
 
 
 def _finish(cluster: Cluster, platform: Platform) -> list[str]:
-    """Stops answering, flushes the logs and counts, and stops the control loop.
+    """Stops serving, flushes logs and SLO counts, and stops the control loop.
 
     Returns warnings about records that may be incomplete, and jobs that will be interrupted.
     """
@@ -103,11 +107,12 @@ def _finish(cluster: Cluster, platform: Platform) -> list[str]:
 
 
 def _ask_to_finish(
-    cluster: Cluster, platform: Platform, saved: Callable[[str], None], open_jobs: list[str]
+    cluster: Cluster, platform: Platform, on_saved: Callable[[str], None], open_jobs: list[str]
 ) -> None:
-    """Calls ``saved`` for each complete record, and adds the jobs that end with Ray to the list.
+    """Runs the graceful shutdown steps, continuing past any that fail.
 
-    A step that fails does not keep the others from running.
+    Calls ``on_saved`` with the name of each log that was flushed, and appends the jobs that
+    stopping Ray will interrupt to ``open_jobs``.
     """
     from tondo.app.cluster.service.loop.on_ray import add_replica_counts, finish
     from tondo.app.installation.jobs.ray_jobs import open_user_jobs, stop_chores
@@ -116,7 +121,7 @@ def _ask_to_finish(
     from tondo.serving.on_ray import end_other_services, stop_answering
 
     with contextlib.suppress(Exception):
-        connected, places = connect(cluster), platform.settings.serving.places
+        ray, places = connect(cluster), platform.settings.serving.places
         levels, has_replica_counts = LevelLedger(platform.home.levels), False
         with contextlib.suppress(Exception):
             stop_answering(places)
@@ -124,12 +129,12 @@ def _ask_to_finish(
             has_replica_counts = add_replica_counts(
                 platform.clock, platform.settings, levels, has_reporting_doors()
             )
-        if finish(connected, places, remove=not cluster.owned):
-            saved(_LOG)
+        if finish(ray, places, remove=not cluster.owned):
+            on_saved(_LOG)
         with contextlib.suppress(Exception):
             end_other_services()
         if read_last_counts(platform.clock, levels) and has_replica_counts:
-            saved(_COUNTS)
+            on_saved(_COUNTS)
     with contextlib.suppress(Exception):
         if cluster.owned:  # all its jobs end with it
             open_jobs += open_user_jobs(cluster)
@@ -147,9 +152,9 @@ def forget(home: Home, cluster: Cluster) -> int:
     count = len(processes_of(cluster))
     if same_process(cluster.pid, cluster.started_at):
         end([psutil.Process(cluster.pid)], _GRACE_SECONDS)
-    left = end(processes_of(cluster), grace_s=5.0)
-    if left:
-        names = ", ".join(str(process.pid) for process in left)
+    survivors = end(processes_of(cluster), grace_s=5.0)
+    if survivors:
+        names = ", ".join(str(process.pid) for process in survivors)
         raise Unavailable(f"these processes did not stop: {names}", "Inspect them with ps.")
     shutil.rmtree(haproxy_folder(cluster.id), ignore_errors=True)
     home.cluster.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""Starts the Ray head for ``up``, with its command and environment."""
+"""Builds the Ray head's command and environment, and starts it for ``tondo up``."""
 
 from __future__ import annotations
 
@@ -36,33 +36,33 @@ _OVERRIDABLE = (
     "RAY_worker_maximum_startup_concurrency",
     "RAY_worker_niceness",
 )
-"""Variables that the user may override; Tondo depends on its own values of the others."""
+"""Variables that the user may override. Tondo's values for all others are required."""
 _START = ("start", "--head", "--block", "--disable-usage-stats")
 
 
 def haproxy_folder(cluster_id: str) -> Path:
-    """HAProxy's folder for sockets, outside the home: their paths have at most 97 characters."""
-    usual = Path(tempfile.gettempdir())
-    short = usual if len(str(usual)) < _LONGEST_TEMP else Path("/tmp")
-    return short / f"tondo-{cluster_id}"
+    """Returns HAProxy's socket folder, outside the home to fit the 97-character path limit."""
+    temp_dir = Path(tempfile.gettempdir())
+    parent = temp_dir if len(str(temp_dir)) < _LONGEST_TEMP else Path("/tmp")
+    return parent / f"tondo-{cluster_id}"
 
 
 def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
     """The environment that every process of the cluster inherits, including jobs."""
     from tondo.serving.environment import serve_environment
 
-    # Without another cluster's address.
-    left_out = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS")
+    # Do not inherit another cluster's address.
+    excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS")
     home, training = platform.home, platform.settings.training
     secrets = put_aside(home.gateway, home.provider_secrets, os.environ)
     withheld = secrets - set(training.variables.split(","))
     inherited = {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(left_out) and name not in withheld
+        if not name.startswith(excluded_prefixes) and name not in withheld
     }
     serving = platform.settings.serving
-    served = serve_environment(
+    serve_variables = serve_environment(
         str(haproxy_folder(cluster_id)),
         metrics_port=serving.haproxy_metrics_port,
         stats_port=serving.haproxy_stats_port,
@@ -71,7 +71,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
     )
     return {
         **importing_tondo(inherited),
-        **served,
+        **serve_variables,
         **client_environment(),
         CLUSTER_VARIABLE: cluster_id,
         "TONDO_HOME": str(platform.home.root),
@@ -81,7 +81,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         # Ray's own actors query the dashboard. Without this they take its address from a file that
         # another Ray on this machine may have written, and wait for that one.
         "RAY_API_SERVER_ADDRESS": f"http://127.0.0.1:{platform.settings.dashboard.port}",
-        # Ray's dashboard lists trainings on the cluster, with their workers and logs.
+        # Ray's dashboard lists training runs on the cluster, with their workers and logs.
         "RAY_TRAIN_ENABLE_STATE_TRACKING": "1",
         # Tondo has many actors that reserve no CPU. Ray warns of more than four for each worker
         # that it may start at a time.
@@ -100,14 +100,14 @@ def client_environment() -> dict[str, str]:
     Ray's default token file is used, so that Ray's own commands find it with
     ``RAY_AUTH_MODE=token``. A token or path that the user has set is passed on.
     """
-    chosen = ("RAY_AUTH_TOKEN_PATH", "RAY_AUTH_TOKEN")
-    passed = {name: os.environ[name] for name in chosen if name in os.environ}
+    names = ("RAY_AUTH_TOKEN_PATH", "RAY_AUTH_TOKEN")
+    inherited = {name: os.environ[name] for name in names if name in os.environ}
     mode = os.environ.get("RAY_AUTH_MODE", "token")
-    return {**LOOPBACK_ONLY, "RAY_AUTH_MODE": mode, **passed}
+    return {**LOOPBACK_ONLY, "RAY_AUTH_MODE": mode, **inherited}
 
 
 def head_command(platform: Platform) -> list[str]:
-    """``ray start`` with every port that matters fixed, on loopback only."""
+    """Returns the ``ray start`` command, with explicit ports and bound to loopback only."""
     settings = platform.settings
     cpus = max(settings.ray.num_cpus, os.cpu_count() or 1)
     options = {
@@ -131,10 +131,14 @@ def ensure_token() -> None:
     """Creates Ray's token if there is none, readable by its owner only."""
     os.environ.update(client_environment())
     quiet_ray()
-    has_own = "RAY_AUTH_TOKEN" in os.environ or "RAY_AUTH_TOKEN_PATH" in os.environ
-    usual = Path.home() / ".ray" / "auth_token"
-    if os.environ["RAY_AUTH_MODE"] == "token" and not has_own and not usual.exists():
-        write_private(usual, token_hex(32))
+    has_custom_token = "RAY_AUTH_TOKEN" in os.environ or "RAY_AUTH_TOKEN_PATH" in os.environ
+    default_path = Path.home() / ".ray" / "auth_token"
+    if (
+        os.environ["RAY_AUTH_MODE"] == "token"
+        and not has_custom_token
+        and not default_path.exists()
+    ):
+        write_private(default_path, token_hex(32))
 
 
 def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
@@ -154,7 +158,7 @@ def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
 
 
 def is_starting(log: Path, cluster: Cluster) -> bool:
-    """Whether the head is still starting; one older than the start limit is not."""
+    """Returns whether the head is still starting and has not yet timed out."""
     is_new = time.time() < cluster.started_at + _START_SECONDS
     return is_new and log.exists() and not _is_up(log)
 
@@ -168,13 +172,13 @@ def await_head(log: Path, cluster: Cluster) -> None:
 
     Raises Unavailable with the end of its log if it dies or takes too long.
     """
-    limit = time.monotonic() + _START_SECONDS
+    deadline = time.monotonic() + _START_SECONDS
     if not is_starting(log, cluster):
         return
     while not _is_up(log):
         if not cluster.alive():
             raise Unavailable(f"Ray did not start: {_last_line(log)}", f"Read {log}.")
-        if time.monotonic() > limit:
+        if time.monotonic() > deadline:
             raise Unavailable(
                 f"Ray did not start within {_START_SECONDS:.0f} s",
                 f"Try again when this machine is less busy, or read {log}.",

@@ -1,4 +1,4 @@
-"""Brings the optional services back with the platform: the GenAI Gateway and the MLflow server."""
+"""Restarts the optional services (GenAI Gateway, MLflow server) along with the platform."""
 
 from __future__ import annotations
 

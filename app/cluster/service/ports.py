@@ -80,7 +80,7 @@ def free_port() -> int:
 
 
 def holder(port: int) -> str:
-    """The process that listens on a port, as far as this user can see it."""
+    """Describes the process listening on a port, if this user can see it."""
     try:
         listening = [c for c in psutil.net_connections("tcp") if c.status == psutil.CONN_LISTEN]
     except psutil.Error:

@@ -28,14 +28,14 @@ def processes_of(cluster: Cluster) -> list[psutil.Process]:
 
 
 def _session(cluster: Cluster) -> int:
-    """The cluster's session, or 0 if another process has its id now."""
+    """Returns the cluster's session id, or 0 if its pid has been reused."""
     try:
-        is_other = abs(psutil.Process(cluster.pid).create_time() - cluster.started_at) >= 1.0
+        is_reused = abs(psutil.Process(cluster.pid).create_time() - cluster.started_at) >= 1.0
     except psutil.NoSuchProcess:
-        is_other = False
+        is_reused = False
     except psutil.Error:
-        is_other = True
-    return 0 if is_other else cluster.pid
+        is_reused = True
+    return 0 if is_reused else cluster.pid
 
 
 def _belongs(process: psutil.Process, session: int, cluster_id: str) -> bool:
@@ -50,17 +50,17 @@ def _belongs(process: psutil.Process, session: int, cluster_id: str) -> bool:
 def end(processes: Iterable[psutil.Process], grace_s: float) -> list[psutil.Process]:
     """Sends SIGTERM, and SIGKILL after ``grace_s``; returns the processes that are still alive."""
     alive = list(processes)
-    for number, seconds in ((signal.SIGTERM, grace_s), (signal.SIGKILL, _KILLED_S)):
+    for signum, seconds in ((signal.SIGTERM, grace_s), (signal.SIGKILL, _KILLED_S)):
         for process in alive:
             with suppress(psutil.Error):
-                process.send_signal(number)
+                process.send_signal(signum)
         _, alive = psutil.wait_procs([each for each in alive if lives(each)], timeout=seconds)
         alive = [each for each in alive if lives(each)]
     return alive
 
 
 def memory_of(processes: Iterable[psutil.Process]) -> int:
-    """Bytes of memory that belong to one of the processes alone, without shared pages."""
+    """Returns the processes' total private memory (USS) in bytes."""
     total = 0
     for process in processes:
         with suppress(psutil.Error):

@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("tondo.serving")
 _LOW_PRIORITY = 10
-"""Niceness of replicas of the last tier."""
+"""Niceness for replicas in the lowest tier."""
 _MAX_PLANS = 1_024
 """Number of compiled plans at which the cache is cleared."""
 
@@ -72,12 +72,11 @@ def _recorded_path(model: DesiredModel) -> Path:
 
 @dataclass(slots=True, eq=False)
 class Loader:
-    """Loads models and feature services, which share ``reads`` and its caches in a process.
+    """Loads models and feature services, which share ``reads`` and its caches within a process.
 
-    Cached values may be ``shared_us`` old. A service reads ``store`` directly if it allows less
-    staleness or has a shorter window over a stream.
-    ``inputs`` counts what the models read and answer, ``tiers`` which cache had the features.
-    ``locate`` finds the packages of models.
+    Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
+    shorter streaming window reads ``store`` directly. ``inputs`` tracks model inputs and outputs,
+    ``tiers`` counts reads per cache tier, and ``locate`` returns a model's package path.
     """
 
     store: OnlineReads
@@ -97,7 +96,7 @@ class Loader:
     _sharing: threading.Lock = field(default_factory=threading.Lock)
 
     def model(self, desired: DesiredModel) -> LoadedModel:
-        """A verified package with its runtime, warm. Raises NotFound or DamagedData."""
+        """Loads, verifies and warms up a model. Raises NotFound or DamagedData."""
         package = load_package(self.locate(desired), desired.digest)
         runtime = package.open_runtime()
         sample = package.warm(runtime)
@@ -131,7 +130,7 @@ class Loader:
         return replace(loaded, watch=watch)
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
-        """A feature service from its plan as data."""
+        """Builds a feature service from its serialized plan."""
         return self._features(stored_plan(data))
 
     def _features(self, plan: ServicePlan) -> OnlineFeatures:
@@ -139,17 +138,17 @@ class Loader:
 
         A reader is freed with its last user, because its cache may be larger than a model.
         """
-        number = id(plan)
+        plan_id = id(plan)
         with self._sharing:
-            if number not in self._shapes:
+            if plan_id not in self._shapes:
                 if len(self._shapes) >= _MAX_PLANS:
                     self._shapes.clear()
                     self._readers.clear()
-                self._shapes[number] = plan, request_shape(plan)
-            reader = self._readers.get(number)
+                self._shapes[plan_id] = plan, request_shape(plan)
+            reader = self._readers.get(plan_id)
             if reader is None:
-                reader = self._readers[number] = self._reader(plan)
-            return OnlineFeatures(self._shapes[number][1], reader)
+                reader = self._readers[plan_id] = self._reader(plan)
+            return OnlineFeatures(self._shapes[plan_id][1], reader)
 
     def _reader(self, plan: ServicePlan) -> FeatureReader:
         is_strict = plan.max_staleness is not None and plan.max_staleness < self.shared_us
@@ -170,29 +169,29 @@ class Loader:
         )
 
 
-def build_replica(home: str, place: Whose) -> Replica:
+def build_replica(home: str, pool: Whose) -> Replica:
     """A replica of the installation at ``home``; Serve calls this in the replica's process.
 
-    ``place`` is the tier or model that it serves. The last tier has a low CPU priority.
+    ``pool`` is the tier or model that it serves. The last tier has a low CPU priority.
     """
     from tondo.serving.on_ray import RayEvents, RayExporter
 
-    if place == TIERS[-1]:
+    if pool == TIERS[-1]:
         os.nice(_LOW_PRIORITY)
     platform = platform_at(Path(home))
     events = CheckedEvents(platform, RayEvents(EVENTS, NAMESPACE))
-    return make_replica(platform, RayExporter(), events, place)
+    return make_replica(platform, RayExporter(), events, pool)
 
 
 def make_replica(
     platform: Platform,
     exporter: MetricsExporter,
     events: EventSink | None = None,
-    mine: Whose = SHARED,
+    pool: Whose = SHARED,
 ) -> Replica:
     """A replica that sends its metrics to ``exporter`` and pushed events to ``events``.
 
-    ``mine`` is the tier or model that it is dedicated to, if any.
+    ``pool`` is the tier or model that it is dedicated to, if any.
     """
     settings, home = platform.settings, platform.home
     store, inputs = platform.store_reads(), InputCounts()
@@ -222,14 +221,14 @@ def make_replica(
     log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
     predictor = Predictor(platform.clock, traces.log(log) if traces else log, metrics, cache)
     is_open = settings.http.auth == "off"
-    in_file = FileKeys(home.keys, platform.clock, lambda: replica.slots.desired.projects)
-    keys = OpenAccess() if is_open else in_file
+    file_keys = FileKeys(home.keys, platform.clock, lambda: replica.slots.desired.projects)
+    keys = OpenAccess() if is_open else file_keys
     app = PredictionApp(predictor, keys, metrics, events)
     app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
-    place = Place(frozenset(settings.serving.places[1:]), mine)
-    door: AnsweringApp = traces.app(app) if traces else app
-    if place.apart and isinstance(mine, int):
-        door = TierPath(door, app.handler, place)
+    placement = Place(frozenset(settings.serving.places[1:]), pool)
+    entry_app: AnsweringApp = traces.app(app) if traces else app
+    if placement.apart and isinstance(pool, int):
+        entry_app = TierPath(entry_app, app.handler, placement)
     replica: Replica = Replica(
         predictor=predictor,
         slots=ModelSlots(
@@ -237,27 +236,27 @@ def make_replica(
             cache,
             traces.services(loader.service) if traces else loader.service,
             lambda model: foresee_runtime(_recorded_path(model)),
-            place,
+            placement,
         ),
         app=app,
         log=log,
         metrics=metrics,
         inputs=inputs,
         state_file=home.serving_state,
-        # gRPC requests have no path to route by, so the shared replicas answer for all models.
-        rpc=None if mine else _rpc(settings, app.handler),
-        door=door,
+        # gRPC requests have no path to route by, so the shared replicas serve all models.
+        rpc=None if pool else _rpc(settings, app.handler),
+        door=entry_app,
     )
     return replica
 
 
 def _fetched_path(artifacts: ArtifactStore) -> Callable[[DesiredModel], Path]:
-    """Finds packages in this node's copies of what is on object storage."""
+    """Returns a function that locates packages in this node's object storage cache."""
     return lambda model: artifacts.path(model.digest)
 
 
 def _traces(platform: Platform) -> ReplicaTraces | None:
-    """What makes spans of the parts of a replica; None without a collector."""
+    """Returns the replica's tracing wrappers, or None if no collector is configured."""
     traces = platform.traces()
     if traces is None:
         return None

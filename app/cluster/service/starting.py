@@ -11,14 +11,14 @@ from tondo.features.system.progress import Advance
 
 
 def up(platform: Platform, address: str | None, report: Advance) -> str:
-    """Starts what is not running yet; see ``up.py``."""
+    """Starts any platform processes that are not running; returns a summary."""
     with failure_on_record(platform, PLATFORM, "settings", "start"):  # such as a port in use
         summary = core_processes.up(platform, address, report, _serve_api)
     return _with_services(platform, summary, "tondo up")
 
 
 def restart(platform: Platform, report: Advance) -> str:
-    """Replaces the processes of a running platform; see ``up.py``."""
+    """Replaces a running platform's processes; returns a summary."""
     with failure_on_record(platform, PLATFORM, "settings", "restart"):
         summary = core_processes.restart(platform, report, serve_all)
     return _with_services(platform, summary, "tondo restart")
@@ -40,7 +40,7 @@ def _with_services(platform: Platform, summary: str, command: str) -> str:
 
 
 def _serve_api(platform: Platform, cluster: Cluster) -> None:
-    # Ray reads its settings when it is imported, and only now are they known.
+    # Imported late because Ray reads its settings at import time.
     from tondo.app.api.on_ray import serve_api
 
     http = platform.settings.http

@@ -57,14 +57,15 @@ _log = logging.getLogger("tondo.up")
 _STEPS = 4
 _PREPARED_SECONDS = 60.0
 _OTHER_VERSION = "Version mismatch"
-"""What Ray says if a cluster has another version of it."""
+"""The text in Ray's error when the cluster runs a different Ray or Python version."""
 
 
 def up(platform: Platform, address: str | None, report: Advance, also: Start | None = None) -> str:
-    """Starts what is not running yet, ``also`` last; returns a one-line summary.
+    """Starts any processes that are not running, then calls ``also``; returns a summary.
 
-    Raises SettingsError if a client library is missing, Conflict for a taken port, Unavailable if a
-    part does not start. Then it stops what it has started.
+    Raises SettingsError if a client library is missing, Conflict if a port is in use, and
+    Unavailable if a component fails to start. On failure, a cluster that Tondo started is shut
+    down.
     """
     with locked(platform, "tondo up"):
         if is_kept(platform.settings) and (
@@ -75,17 +76,17 @@ def up(platform: Platform, address: str | None, report: Advance, also: Start | N
                 bring_near(platform.home)
             take_over(
                 platform.home, platform.settings
-            )  # this machine has the home now, and no longer the lost one
+            )  # this machine takes the home over from the lost node
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_complete(platform.home, platform.settings, cluster):
             return f"{NOTHING_TO_DO}: {_where(cluster)}"
         if missing := next(missing_clients(platform.settings), None):
             raise missing
-        for what, hint in deprecations(platform.settings):
-            _log.warning("%s. %s", what, hint)
-        began = time.monotonic()
-        if cluster is None or not cluster.owned:  # Ray may have started anew since it was joined
+        for message, hint in deprecations(platform.settings):
+            _log.warning("%s. %s", message, hint)
+        start_time = time.monotonic()
+        if cluster is None or not cluster.owned:  # Ray may have restarted since it was joined
             address = address or (cluster.address if cluster else None)
             cluster = _join(platform, address) if address else _start(platform, report)
         try:
@@ -95,19 +96,19 @@ def up(platform: Platform, address: str | None, report: Advance, also: Start | N
                     also(platform, cluster)
         except BaseException:
             if cluster.owned:
-                with suppress(Exception):  # Ray cannot be imported again after Ctrl-C during that
+                with suppress(Exception):  # Ctrl-C while importing Ray breaks later imports
                     disconnect()
                 forget(platform.home, cluster)
             raise
-        return f"up in {time.monotonic() - began:.1f} s: {_where(cluster)}"
+        return f"up in {time.monotonic() - start_time:.1f} s: {_where(cluster)}"
 
 
 def restart(platform: Platform, report: Advance, also: Start, work: Work | None = None) -> str:
-    """Replaces all processes but Ray's, ``also`` last, for instance by those of a new release.
+    """Replaces every process except Ray's without interrupting predictions; returns a summary.
 
-    Predictions do not pause. While no other process runs, ``work`` is done, if there is any; it
-    gets a function that replaces the processes that predict. Returns a one-line summary. Raises
-    Unavailable if the platform is down, and Conflict if this release needs another Ray.
+    ``work``, if given, runs while the platform's actors are stopped, and receives a function that
+    replaces the predictors. ``also`` is called last. Raises Unavailable if the platform is down,
+    and Conflict if this release needs a different Ray version.
     """
     cluster = platform.cluster()
     if cluster is None:
@@ -131,12 +132,12 @@ def restart(platform: Platform, report: Advance, also: Start, work: Work | None 
 
 
 def _with_new_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cluster, str]:
-    """The same with the settings as they are now, and what is new about them as text."""
+    """Reloads the settings; returns the updated platform and cluster, and a change summary."""
     file = Path(platform.config) if platform.config else None
     settings, applied, waiting = changed_settings(platform.settings, file)
     lines = [f"applied: {', '.join(applied)}"] if applied else []
     if waiting:
-        lines.append(f"changed, but only after tondo down and tondo up: {', '.join(waiting)}")
+        lines.append(f"takes effect after tondo down and tondo up: {', '.join(waiting)}")
     cluster = replace(cluster, settings=settings.model_dump(mode="json"), config=platform.config)
     write_cluster(platform.home.cluster, cluster)
     return replace(platform, settings=settings), cluster, "".join(f"\n{line}" for line in lines)
@@ -144,7 +145,7 @@ def _with_new_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, 
 
 @contextmanager
 def locked(platform: Platform, command: str) -> Iterator[None]:
-    """Keeps others from starting, stopping or erasing meanwhile. Raises Conflict."""
+    """Holds the lock that prevents a concurrent start, restart or erasure. Raises Conflict."""
     platform.home.make()
     lock = WriterLock(platform.home.run / "up.lock", command)
     try:
@@ -160,7 +161,7 @@ def _reconnect(cluster: Cluster) -> Any:
         if _OTHER_VERSION not in str(error):
             raise
         raise Conflict(
-            "this release needs another version of Ray or Python than the running platform",
+            "this release needs a different version of Ray or Python than the running platform",
             "Run tondo down, then tondo up.",
         ) from error
 
@@ -170,8 +171,8 @@ def _check_place(home: Home, cluster: Cluster) -> None:
     connect(cluster)
     if not has_home(home):
         raise Conflict(
-            "this machine is not that of Ray's head, which keeps the files of the platform",
-            "Run tondo up there, or set TONDO_HOME to a folder that all nodes share.",
+            "this machine is not the Ray head node, which stores the platform's files",
+            "Run tondo up on the head node, or set TONDO_HOME to a folder that all nodes share.",
         )
 
 
@@ -195,12 +196,12 @@ def _start(platform: Platform, report: Advance) -> Cluster:
 
 
 def _join(platform: Platform, address: str) -> Cluster:
-    cluster, is_apart = _new_cluster(platform, address), is_kept(platform.settings)
-    if is_apart:
+    cluster, has_standby = _new_cluster(platform, address), is_kept(platform.settings)
+    if has_standby:
         _check_place(platform.home, cluster)
     check_nodes(platform.settings, len([n for n in connect(cluster).nodes() if n["Alive"]]))
     with moving(platform.home):
-        if is_apart:  # without an object storage, all nodes share the home
+        if has_standby:  # without object storage, all nodes share the home
             claim(cluster.id)
         write_cluster(platform.home.cluster, cluster)
         platform.home.copied.unlink(missing_ok=True)
@@ -208,14 +209,14 @@ def _join(platform: Platform, address: str) -> Cluster:
 
 
 def check_nodes(settings: Settings, nodes: int) -> None:
-    """Raises Conflict for several nodes if some state is on the disk of one."""
+    """Raises Conflict if a multi-node cluster would store state on a single node's disk."""
     lacking = lacking_for_nodes(settings)
     if nodes > 1 and lacking:
         raise Conflict(
             f"the cluster has {nodes} nodes, but {', '.join(lacking)} "
-            f"{'keep' if len(lacking) > 1 else 'keeps'} state on the disk of one",
+            f"{'keep' if len(lacking) > 1 else 'keeps'} state on a single node's disk",
             "Set online.store and stream.log to servers and stream.checkpoint_dir to a folder on "
-            "each node's own disk, or join a cluster of one node.",
+            "each node's own disk, or join a single-node cluster.",
         )
 
 
@@ -250,8 +251,8 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Advance) -> None:
     report("starting the control actor", 2, _STEPS)
     _convert(platform)
     build = partial(build_plane, cluster.home)
-    interval_s, placed = platform.settings.control.interval_s, beside(platform.home)
-    actor = start_control(build, interval_s=interval_s, placed=placed)
+    interval_s, placement = platform.settings.control.interval_s, beside(platform.home)
+    actor = start_control(build, interval_s=interval_s, placed=placement)
     start_serve(platform.home, platform.settings)  # while the actor starts
     try:
         ray.get(actor.status.remote(), timeout=_PREPARED_SECONDS)
@@ -277,7 +278,7 @@ def _on_record(
 
 
 def _convert(platform: Platform) -> None:
-    """Converts stores of earlier releases, which may take longer than the actor has to start."""
+    """Migrates stores from earlier releases, which could exceed the actor's startup timeout."""
     with (
         suppress(Conflict),  # the actor already runs
         platform.catalog_writer("tondo up"),

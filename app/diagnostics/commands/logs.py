@@ -1,4 +1,4 @@
-"""``tondo logs``: what the platform has logged, across processes and nodes."""
+"""``tondo logs``: shows logs from all processes and nodes."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ if TYPE_CHECKING:
 def logs(
     request: Annotated[
         str,
-        typer.Option(metavar="ID", help="Everything about the request with this id."),
+        typer.Option(metavar="ID", help="Show only the logs and predictions for this request."),
     ] = "",
     since: Annotated[
-        str, typer.Option(metavar="DURATION", help="Only lines of the last hours or days.")
+        str, typer.Option(metavar="DURATION", help="How far back to look, such as 2h or 7d.")
     ] = "1d",
     output: OutputOption = Output.table,
 ) -> None:
     """Show the warnings and errors of all processes and nodes, oldest first.
 
-    Members of a project get the lines about its models, feature services and streams.
+    Project members see only the lines about their models, feature services and streams.
     """
     from tondo.app.client.local import Store
 
@@ -41,21 +41,23 @@ def logs(
         "NODE": lambda row: row["node"] or "-",
         "TEXT": _text,
     }
-    none = f"nothing was logged about the request {request}" if request else "nothing was logged"
-    show_list(rows, columns, output, none=none)
+    empty_message = (
+        f"nothing was logged about the request {request}" if request else "nothing was logged"
+    )
+    show_list(rows, columns, output, none=empty_message)
     if request and output is Output.table:
         for row in rows:
             if "error" in row["about"]:
                 say(f"\n{_details(row['about'])}")
 
 
-def _details(about: Mapping[str, Any]) -> str:
-    """All that is known of an error, its traceback last."""
-    known = {name: value for name, value in about.items() if name != "error"}
-    texts = (
-        "{}: {}".format(n, ", ".join(v) if isinstance(v, list) else v) for n, v in known.items()
+def _details(fields: Mapping[str, Any]) -> str:
+    """Formats an error's fields, followed by its traceback."""
+    context = {name: value for name, value in fields.items() if name != "error"}
+    lines = (
+        "{}: {}".format(n, ", ".join(v) if isinstance(v, list) else v) for n, v in context.items()
     )
-    return "\n".join([*texts, str(about["error"]).strip()])
+    return "\n".join([*lines, str(fields["error"]).strip()])
 
 
 def _text(row: LogEntry) -> str:

@@ -10,12 +10,12 @@ import typer
 from tondo.app.client.session import platform
 from tondo.app.terminal.output import say
 
-app = typer.Typer(help="Watch the platform with Prometheus and Grafana.", no_args_is_help=True)
+app = typer.Typer(help="Monitor the platform with Prometheus and Grafana.", no_args_is_help=True)
 
 
 @app.callback()
 def _group() -> None:
-    """Makes `export` a command of its own, although there is no other."""
+    """Keeps `export` a subcommand; Typer would otherwise collapse a one-command group."""
 
 
 @app.command()

@@ -1,4 +1,4 @@
-"""What was asked of a model between two looks at its counts."""
+"""Computes a model's traffic between two samples of its counters."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class RecentTraffic:
-    """How requests ended; ``latencies`` has the answers by the end of their bucket (µs)."""
+    """Request outcomes; ``latencies`` is a histogram keyed by bucket upper bound (µs)."""
 
     failed: int = 0
     degraded: int = 0
@@ -20,30 +20,30 @@ class RecentTraffic:
 
     @property
     def requests(self) -> int:
-        """All requests."""
+        """The total number of requests, including failures."""
         return self.failed + self.latencies.total()
 
     def share(self, some: int) -> float | None:
-        """Some of the requests as a share; None without requests."""
+        """Returns a count as a fraction of all requests, or None if there were none."""
         return some / self.requests if self.requests else None
 
     def quantile(self, share: float) -> int | None:
-        """The latency (µs) that this share of the answers did not exceed; None without answers."""
-        left = share * self.latencies.total()
-        for longest, answers in sorted(self.latencies.items()):
-            left -= answers
-            if left <= 0:
-                return longest
+        """Returns the latency (µs) at a quantile, or None if there were no responses."""
+        remaining = share * self.latencies.total()
+        for upper_bound, count in sorted(self.latencies.items()):
+            remaining -= count
+            if remaining <= 0:
+                return upper_bound
         return None
 
 
 def between(before: ModelTraffic | None, now: ModelTraffic | None) -> RecentTraffic:
-    """The difference of two counts. A replica that has ended takes its counts away."""
+    """Returns the traffic between two samples, clamped at zero in case a replica exited."""
     empty: ModelTraffic = {"failed": 0, "degraded": 0, "latencies": {}}
     old, new = before or empty, now or empty
     failed = max(new["failed"] - old["failed"], 0)
     degraded = max(new["degraded"] - old["degraded"], 0)
-    # The keys are texts if they came as JSON.
+    # The keys are strings after a JSON round trip.
     latencies = Counter({int(k): n for k, n in new["latencies"].items()})
     latencies.subtract({int(k): n for k, n in old["latencies"].items()})
     return RecentTraffic(failed, degraded, +latencies)

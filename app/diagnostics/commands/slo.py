@@ -19,7 +19,7 @@ def slo(
     project: Annotated[str, typer.Argument(help="Only the deployments of this project.")] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show what each deployment promises, what was measured, and the error budget left."""
+    """Show each deployment's SLO, measured availability and remaining error budget."""
     rows = here().slo(project)
     columns: dict[str, Callable[[DeploymentSlo], object]] = {
         "DEPLOYMENT": lambda row: row["deployment"],
@@ -47,7 +47,7 @@ def _notes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
     """Explains the figures that were not measured."""
     if _has_downtime(rows):
         yield (
-            "Requests cannot be counted while the front door is down. The figures include failures "
+            "Requests cannot be counted while the proxy is down. The figures include failures "
             "estimated from each model's request rate before the downtime."
         )
     if unobserved := max((row["month"].get("unobservedSeconds", 0) for row in rows), default=0):
@@ -55,7 +55,7 @@ def _notes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
 
 
 def _has_downtime(rows: Sequence[DeploymentSlo]) -> bool:
-    """Servers of earlier releases report neither downtime nor unobserved time."""
+    """Returns whether any row reports downtime. Older servers omit the field."""
     return any(row["month"].get("downSeconds") for row in rows)
 
 
@@ -68,7 +68,7 @@ def _seconds(seconds: float) -> str | None:
 
 
 def _left(row: DeploymentSlo) -> str:
-    """The rest of the error budget, unless a few failures among few requests say nothing."""
+    """Formats the remaining error budget, or says why it is not available."""
     left = row["budgetLeft"]
     if left is None and row["month"].get("downSeconds"):
         return "unknown"
@@ -77,7 +77,7 @@ def _left(row: DeploymentSlo) -> str:
     return f"{left:.0%}" if left else "spent"
 
 
-def _share(part: float | None) -> str | None:
+def _share(fraction: float | None) -> str | None:
     from tondo.app.slo.policy.service_levels import percent
 
-    return None if part is None else percent(part)
+    return None if fraction is None else percent(fraction)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def status(output: OutputOption = Output.table) -> None:
-    """Show what should run, what runs, and why they differ."""
+    """Show the desired and actual state of each process and deployment."""
     rows = here().status()
     columns: Columns[ProcessStatus] = {
         "PROCESS": lambda row: row["process"],

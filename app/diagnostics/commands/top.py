@@ -16,19 +16,19 @@ _PAUSE_S = 2.0
 
 
 def top(
-    once: Annotated[bool, typer.Option("--once", help="Show it once and exit.")] = False,
+    once: Annotated[bool, typer.Option("--once", help="Print one snapshot and exit.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """Show what needs attention, error budgets, requests and streams, until Ctrl-C.
 
-    Without a terminal, and in other formats, it is shown once.
+    Prints a single snapshot if the output is not a terminal or the format is not table.
     """
     from rich.console import Console
 
     from tondo.app.diagnostics.commands.top_page import drawn, plain
 
     before = all_visible(here().home())
-    time.sleep(_PAUSE_S)  # rates and latencies are those between two looks
+    time.sleep(_PAUSE_S)  # rates and latencies are computed from two samples
     now = all_visible(here().home())
     if once or output is not Output.table or not sys.stdout.isatty():
         show_one(now, output, lambda: plain(before, now))

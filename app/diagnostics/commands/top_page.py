@@ -1,4 +1,4 @@
-"""Draws the home page for a terminal, from two looks at it."""
+"""Renders the ``tondo top`` screen from two samples of the platform overview."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from tondo.app.streams.results import StreamedSource
 
 _WIDE = 1_000
-"""Without a terminal nothing is cut off."""
+"""A console width large enough that piped output is never truncated."""
 
 
 def plain(before: PlatformOverview, now: PlatformOverview) -> str:
-    """The page as text without colours, for files and pipes."""
+    """Renders the overview as plain text, for files and pipes."""
     console = Console(width=_WIDE, color_system=None, force_terminal=False)
     with console.capture() as captured:
         console.print(drawn(before, now))
@@ -33,7 +33,7 @@ def plain(before: PlatformOverview, now: PlatformOverview) -> str:
 
 
 def drawn(before: PlatformOverview, now: PlatformOverview) -> RenderableType:
-    """The page. Rates and latencies are of the time between the two looks."""
+    """Renders the overview. Rates and latencies cover the interval between the samples."""
     parts = [_needed(with_unhealthy(now["needed"], now["deployments"])), Text()]
     if now["deployments"]:
         parts += [_tiers(now["deployments"]), Text(), _deployments(before, now)]
@@ -48,10 +48,10 @@ def _needed(rows: Sequence[AttentionItem]) -> RenderableType:
     if not rows:
         return Text("All is well", style="bold green")
     text = Text(f"{counted(len(rows), 'thing')} to look at", style="bold red")
-    alike: dict[tuple[str, str], list[AttentionItem]] = {}
+    groups: dict[tuple[str, str], list[AttentionItem]] = {}
     for row in rows:
-        alike.setdefault((row["text"], row["hint"]), []).append(row)
-    for row, *others in alike.values():
+        groups.setdefault((row["text"], row["hint"]), []).append(row)
+    for row, *others in groups.values():
         text.append(f"\n{row['kind']}/{row['name']}", style="bold not red")
         if others:
             names = ", ".join(f"{each['kind']}/{each['name']}" for each in others)
@@ -66,21 +66,21 @@ def _needed(rows: Sequence[AttentionItem]) -> RenderableType:
 def _tiers(rows: Sequence[DeploymentOverview]) -> Table:
     table = _table("TIER", "DEPLOYMENTS", "PROMISED", "LEAST BUDGET LEFT")
     for tier in sorted({row["tier"] for row in rows}):
-        mine = [row for row in rows if row["tier"] == tier]
-        left = [row["budgetLeft"] for row in mine if row["budgetLeft"] is not None]
-        promised = max(row["promised"]["availability"] for row in mine)
-        table.add_row(str(tier), str(len(mine)), f"{100 * promised:.6g}%", _budget(left))
+        tier_rows = [row for row in rows if row["tier"] == tier]
+        budgets = [row["budgetLeft"] for row in tier_rows if row["budgetLeft"] is not None]
+        target = max(row["promised"]["availability"] for row in tier_rows)
+        table.add_row(str(tier), str(len(tier_rows)), f"{100 * target:.6g}%", _budget(budgets))
     return table
 
 
-def _budget(left: Sequence[float]) -> Text:
-    if not left:
+def _budget(budgets: Sequence[float]) -> Text:
+    if not budgets:
         return Text("-")
-    return Text(f"{min(left):.0%}", style="" if min(left) > 0.25 else "red")
+    return Text(f"{min(budgets):.0%}", style="" if min(budgets) > 0.25 else "red")
 
 
 def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
-    """The busiest first."""
+    """Builds the deployments table, busiest first."""
     table = _table("DEPLOYMENT", "REQ/S", "P50 MS", "P99 MS", "FAILED", "DEGRADED", "BUDGET")
     # Replicas know nothing of the requests that did not reach them.
     has_states = any(row.get("state", "ok") != "ok" for row in now["deployments"])
@@ -88,37 +88,37 @@ def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
         table.add_column("STATE", no_wrap=True)
     seconds = (_moment(now) - _moment(before)).total_seconds()
     earlier = {row["deployment"]: row["traffic"] for row in before["deployments"]}
-    found = [
+    recent = [
         (between(earlier.get(row["deployment"]), row["traffic"]), row) for row in now["deployments"]
     ]
-    for new, row in sorted(found, key=lambda each: -each[0].requests):
-        left = [] if row["budgetLeft"] is None else [row["budgetLeft"]]
+    for traffic, row in sorted(recent, key=lambda each: -each[0].requests):
+        budgets = [] if row["budgetLeft"] is None else [row["budgetLeft"]]
         cells = [
-            f"{new.requests / seconds:,.1f}" if seconds > 0 else "-",
-            *(_milliseconds(new.quantile(share)) for share in (0.5, 0.99)),
-            *(_share(new.share(some)) for some in (new.failed, new.degraded)),
+            f"{traffic.requests / seconds:,.1f}" if seconds > 0 else "-",
+            *(_milliseconds(traffic.quantile(share)) for share in (0.5, 0.99)),
+            *(_share(traffic.share(count)) for count in (traffic.failed, traffic.degraded)),
         ]
         state = [Text(row["state"], "" if row["state"] == "ok" else "red")] if has_states else []
-        table.add_row(row["deployment"], *cells, _budget(left), *state)
+        table.add_row(row["deployment"], *cells, _budget(budgets), *state)
     return table
 
 
 def _streams(rows: Sequence[StreamedSource]) -> Table:
     table = _table("STREAM", "BEHIND", "LAG S", "QUARANTINED", "PROBLEM")
-    each = ((row["source"], part) for row in rows for part in row["partitions"])
-    for source, part in each:
+    partitions = ((row["source"], part) for row in rows for part in row["partitions"])
+    for source, part in partitions:
         health, name = part["state"], f"{source}/{part['partition']}"
         if health is None:
-            table.add_row(name, "-", "-", "-", Text("does not answer", style="red"))
+            table.add_row(name, "-", "-", "-", Text("not responding", style="red"))
             continue
         problem = Text((health["failing"].splitlines() or ["-"])[0], style="red")
-        behind, aside = f"{health['backlog_events']:,}", f"{health['quarantined_events']:,}"
-        table.add_row(name, behind, f"{health['lag_seconds']:.1f}", aside, problem)
+        behind, quarantined = f"{health['backlog_events']:,}", f"{health['quarantined_events']:,}"
+        table.add_row(name, behind, f"{health['lag_seconds']:.1f}", quarantined, problem)
     return table
 
 
 def _table(first: str, *others: str) -> Table:
-    """A table that cuts off only names where the terminal is narrow."""
+    """Creates a table that truncates only its first column on narrow terminals."""
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0), show_edge=False)
     table.add_column(first, overflow="ellipsis")
     for name in others:
@@ -134,5 +134,5 @@ def _milliseconds(micros: int | None) -> str:
     return "-" if micros is None else f"{micros / 1_000:.1f}"
 
 
-def _share(part: float | None) -> str:
-    return "-" if part is None else f"{part:.1%}"
+def _share(fraction: float | None) -> str:
+    return "-" if fraction is None else f"{fraction:.1%}"

@@ -16,12 +16,12 @@ from tondo.app.streams.service.overview import partitions
 from tondo.app.times import written
 
 _WAITING = ("Degraded", "Inconclusive", "Paused", "RolledBack")
-"""The phases in which a deployment waits for a person."""
+"""Deployment phases that require manual action."""
 
 
 @operation("GET", "/home", Role.VIEWER, Scope.CHOSEN)
 def home(platform: Platform, who: Identity) -> PlatformOverview:
-    """The overview for the engineer on call."""
+    """Returns the on-call overview: open issues, service levels, traffic and streams."""
     levels, counts = service_levels(platform, has_freshness=False), traffic(platform)
     deployments = visible(levels, who, lambda row: row["project"])
     return {
@@ -33,7 +33,7 @@ def home(platform: Platform, who: Identity) -> PlatformOverview:
 
 
 def needed(platform: Platform, who: Identity) -> list[AttentionItem]:
-    """What needs attention: open alerts, what is not being checked, and deployments that wait."""
+    """Lists open alerts, stalled checks and deployments that require manual action."""
     rows: dict[tuple[str, str], AttentionItem] = {}
     for alert in alerts(platform, who):
         if alert["ended"] is None:
@@ -45,12 +45,12 @@ def needed(platform: Platform, who: Identity) -> list[AttentionItem]:
                 "hint": alert["hint"],
                 "since": alert["since"],
             }
-    named = {resource for resource, _ in rows}
+    with_alerts = {resource for resource, _ in rows}
     with platform.catalog() as catalog:
         waiting = catalog.in_phase("Deployment", *_WAITING)
     for stored in waiting:
         resource = stored.resource
-        if resource.address not in named and who.may(Role.VIEWER, resource.project):
+        if resource.address not in with_alerts and who.may(Role.VIEWER, resource.project):
             conditions = document_of(stored)["status"]["conditions"]
             ready = next((each for each in conditions if each["type"] == "Ready"), None)
             rows[resource.address, ""] = {
@@ -65,7 +65,7 @@ def needed(platform: Platform, who: Identity) -> list[AttentionItem]:
 
 @operation("GET", "/slo", Role.VIEWER, Scope.CHOSEN)
 def slo(platform: Platform, who: Identity, project: str = "") -> list[DeploymentSlo]:
-    """What deployments promise, what was measured, and the error budget left."""
+    """Returns each deployment's SLOs, measured service levels and remaining error budget."""
     if project:
         refuse_without(who, Role.VIEWER, project)
     return visible(service_levels(platform, project), who, lambda row: row["project"])

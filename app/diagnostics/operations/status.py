@@ -17,17 +17,17 @@ from tondo.app.times import read_duration
 
 @operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
 def status(platform: Platform, who: Identity) -> list[ProcessStatus]:
-    """What should run, what runs, and why they differ; members get their projects' part."""
+    """Returns the desired and actual state of each process that the caller may view."""
     return [row.data() for row in visible_rows(platform, who, processes(platform))]
 
 
 @operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN)
 def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
-    """Checks the installation and suggests fixes; for members, what their projects depend on."""
+    """Checks the installation and suggests fixes. Members see only their projects' checks."""
     if who.may(Role.OPERATOR, EVERYWHERE):
         return [finding.data() for finding in examine(platform)]
     from tondo.app.diagnostics.operations.overview import (
-        needed,  # loads much that the status does not need
+        needed,  # a slow import that `status` does not need
     )
 
     rows = visible_rows(platform, who, processes(platform))
@@ -36,7 +36,7 @@ def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
 
 @operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)
 def next_step(platform: Platform, who: Identity) -> NextStep:
-    """The next command on the way from data to a prediction; empty if there is none."""
+    """Suggests the next command toward serving a model; empty if there is none."""
     return {"command": next_command(platform, who) or ""}
 
 
@@ -44,7 +44,7 @@ def next_step(platform: Platform, who: Identity) -> NextStep:
 def read_logs(
     platform: Platform, who: Identity, request: str = "", since: str = "1d"
 ) -> list[LogEntry]:
-    """What all processes have logged, the oldest first, or all that is known of a request.
+    """Returns log entries from all processes, oldest first, optionally for one request.
 
     Members get only the lines about their projects' models, feature services and streams.
     """

@@ -1,4 +1,4 @@
-"""Writes what Prometheus and Grafana need: where the metrics are, alerts, and a dashboard."""
+"""Generates the Prometheus scrape configuration, alert rules and Grafana dashboard."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
 
 
 def _scraping(platform: Platform) -> dict[str, Any]:
-    """Ray lists all nodes in a file, which Prometheus follows."""
+    """Returns the Prometheus configuration, which finds nodes through Ray's discovery file."""
     settings = platform.settings
     nodes = platform.ray_folder / "prom_metrics_service_discovery.json"
     haproxy = f"127.0.0.1:{settings.serving.haproxy_metrics_port}"
@@ -87,49 +87,49 @@ def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[d
         row = {"x": 0, "y": top, "w": 24, "h": 1}
         yield {"id": next(ids), "type": "row", "title": group, "gridPos": row, "panels": []}
         top += 1
-        for place, (name, about) in enumerate(metrics.items()):
-            line, column = divmod(place, 24 // _WIDTH)
-            at = {"x": column * _WIDTH, "y": top + line * _HEIGHT, "w": _WIDTH, "h": _HEIGHT}
+        for index, (name, metric) in enumerate(metrics.items()):
+            line, column = divmod(index, 24 // _WIDTH)
+            position = {"x": column * _WIDTH, "y": top + line * _HEIGHT, "w": _WIDTH, "h": _HEIGHT}
             yield {
                 "id": next(ids),
                 "type": "timeseries",
-                "title": about["says"],
+                "title": metric["says"],
                 "description": f"{_PREFIX}{name}",
                 "datasource": _SOURCE,
-                "gridPos": at,
-                "fieldConfig": {"defaults": {"unit": about["unit"], "min": 0}, "overrides": []},
+                "gridPos": position,
+                "fieldConfig": {"defaults": {"unit": metric["unit"], "min": 0}, "overrides": []},
                 "targets": [
                     {"refId": ref, "expr": query, "legendFormat": legend}
-                    for ref, query, legend in _queries(name, about["by"])
+                    for ref, query, legend in _queries(name, metric["by"])
                 ],
             }
         top += -(-len(metrics) // (24 // _WIDTH)) * _HEIGHT
 
 
 def _queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:
-    """The queries of a panel, each with its id and the legend of its lines."""
+    """Yields the id, PromQL expression and legend for each query in a panel."""
     by, legend = ", ".join(labels), " ".join(f"{{{{{label}}}}}" for label in labels)
-    full = f"{_PREFIX}{name}"
+    metric = f"{_PREFIX}{name}"
     if name.endswith("_total"):
-        yield "A", f"sum by ({by}) (rate({full}[$__rate_interval]))", legend or "all"
+        yield "A", f"sum by ({by}) (rate({metric}[$__rate_interval]))", legend or "all"
     elif name.endswith("_ms"):
-        inside = ", ".join(["le", *labels])
-        rate = f"sum by ({inside}) (rate({full}_bucket[$__rate_interval]))"
-        for ref, share in (("A", 0.5), ("B", 0.95), ("C", 0.99)):
-            query = f"histogram_quantile({share}, {rate})"
-            yield ref, query, f"p{share * 100:.0f} {legend}".strip()
+        bucket_labels = ", ".join(["le", *labels])
+        rate = f"sum by ({bucket_labels}) (rate({metric}_bucket[$__rate_interval]))"
+        for ref, quantile in (("A", 0.5), ("B", 0.95), ("C", 0.99)):
+            query = f"histogram_quantile({quantile}, {rate})"
+            yield ref, query, f"p{quantile * 100:.0f} {legend}".strip()
     else:
-        yield "A", f"max by ({by}) ({full})", legend or "all"
+        yield "A", f"max by ({by}) ({metric})", legend or "all"
 
 
 def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
-    """Writes a configuration for Grafana that has the dashboards of Tondo and of Ray.
+    """Writes a Grafana configuration that provisions the Tondo and Ray dashboards.
 
-    ``folder`` is an absolute path, and also has the dashboard of Tondo.
+    ``folder`` must be absolute and contain the Tondo dashboard.
     """
     provisioning = folder / "provisioning"
-    of_ray = platform.ray_folder / "session_latest" / "metrics" / "grafana" / "dashboards"
-    dashboards = [_dashboards_in("Tondo", folder), _dashboards_in("Ray", of_ray)]
+    ray_dashboards = platform.ray_folder / "session_latest" / "metrics" / "grafana" / "dashboards"
+    dashboards = [_dashboards_in("Tondo", folder), _dashboards_in("Ray", ray_dashboards)]
     prometheus = {
         "name": "Prometheus",  # which Ray's dashboards look for
         "type": "prometheus",
@@ -149,9 +149,10 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
 
 
 def _grafana_settings(settings: Settings, provisioning: Path) -> str:
-    """Ray's dashboard shows the charts in frames, for which everybody must see them.
+    """Returns the contents of ``grafana.ini``.
 
-    Grafana therefore listens on loopback only.
+    The Ray dashboard embeds the charts, which requires anonymous access, so Grafana listens on
+    loopback only.
     """
     port = urlsplit(settings.metrics.grafana_url).port or _GRAFANA_PORT
     return f"""[server]

@@ -1,4 +1,4 @@
-"""``tondo doctor``: finds problems of the installation, and names the command that fixes each."""
+"""``tondo doctor``: checks the installation and suggests a fix for each problem."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ class Finding:
     hint: str = ""
 
     def data(self) -> DoctorFinding:
-        """As JSON-able data."""
+        """Returns the finding as a JSON-serializable dict."""
         return {"check": self.check, "state": self.state, "found": self.found, "hint": self.hint}
 
 
 def examine(platform: Platform) -> list[Finding]:
-    """The findings of every check, in order; a check that raises an error is a finding, too."""
+    """Runs every check in order. An exception in a check is reported as a finding."""
     return [finding for check in _CHECKS for finding in _examined(check, platform)]
 
 
@@ -62,29 +62,29 @@ def _examined(check: Callable[[Platform], Iterator[Finding]], platform: Platform
     except TondoError as error:
         return [Finding(name, BROKEN, error.what, error.hint)]
     except OSError as error:
-        place = f"{error.filename}: " if error.filename else ""
-        hint = "Check the path, its permissions and free disk space, or set TONDO_HOME to another."
-        return [Finding(name, BROKEN, f"{place}{error.strerror or error}", hint)]
+        prefix = f"{error.filename}: " if error.filename else ""
+        hint = "Check the path, its permissions and free disk space, or change TONDO_HOME."
+        return [Finding(name, BROKEN, f"{prefix}{error.strerror or error}", hint)]
     except Exception as error:
         return [Finding(name, BROKEN, f"{type(error).__name__}: {error}", install_hint(error))]
 
 
 def _python(platform: Platform) -> Iterator[Finding]:
     version = machine.python_version()
-    good = (3, 11) <= sys.version_info < (3, 14)
-    hint = "" if good else "Use Python 3.11 to 3.13."
-    yield Finding("python", OK if good else BROKEN, f"{version} at {sys.executable}", hint)
+    is_supported = (3, 11) <= sys.version_info < (3, 14)
+    hint = "" if is_supported else "Use Python 3.11 to 3.13."
+    yield Finding("python", OK if is_supported else BROKEN, f"{version} at {sys.executable}", hint)
 
 
 def _packages(platform: Platform) -> Iterator[Finding]:
     versions = {name: _version(name) for name in _PACKAGES}
     missing = [name for name, version in versions.items() if version is None]
     if missing:
-        what = f"missing: {', '.join(missing)}"
-        yield Finding("packages", BROKEN, what, "Run: pip install tondo")
+        message = f"missing: {', '.join(missing)}"
+        yield Finding("packages", BROKEN, message, "Run: pip install tondo")
     else:
-        what = ", ".join(f"{name} {version}" for name, version in versions.items())
-        yield Finding("packages", OK, what)
+        message = ", ".join(f"{name} {version}" for name, version in versions.items())
+        yield Finding("packages", OK, message)
 
 
 def _version(name: str) -> str | None:
@@ -106,8 +106,8 @@ def _home(platform: Platform) -> Iterator[Finding]:
     root = platform.home.make()
     with tempfile.TemporaryFile(dir=root):
         if root.stat().st_mode & 0o077:
-            what = f"other users of this machine can look into {root}"
-            yield Finding("home", NOTICE, what, f"Run: chmod 700 {quote(str(root))}")
+            message = f"other users of this machine can access {root}"
+            yield Finding("home", NOTICE, message, f"Run: chmod 700 {quote(str(root))}")
         else:
             yield Finding("home", OK, f"{root} is writable")
 
@@ -118,24 +118,24 @@ def _disk(platform: Platform) -> Iterator[Finding]:
 
 
 def _shared_memory(platform: Platform) -> Iterator[Finding]:
-    place, needed = Path("/dev/shm"), platform.settings.ray.object_store_bytes
-    if place.exists() and platform.cluster() is None:  # a running one has taken its part already
-        hint = f"Run: sudo mount -o remount,size={2 * needed} {place}"
-        yield _space("shared memory", place, needed, hint)
+    path, needed = Path("/dev/shm"), platform.settings.ray.object_store_bytes
+    if path.exists() and platform.cluster() is None:  # a running cluster has allocated it already
+        hint = f"Run: sudo mount -o remount,size={2 * needed} {path}"
+        yield _space("shared memory", path, needed, hint)
 
 
-def _space(name: str, place: Path, needed: int, hint: str) -> Finding:
-    free = shutil.disk_usage(place).free
-    what = f"{free / 2**30:.1f} GiB free"
+def _space(name: str, path: Path, needed: int, hint: str) -> Finding:
+    free = shutil.disk_usage(path).free
+    message = f"{free / 2**30:.1f} GiB free"
     if free >= needed:
-        return Finding(name, OK, what)
-    return Finding(name, NOTICE, f"{what}, needs {needed / 2**30:.1f} GiB", hint)
+        return Finding(name, OK, message)
+    return Finding(name, NOTICE, f"{message}, needs {needed / 2**30:.1f} GiB", hint)
 
 
 def _settings(platform: Platform) -> Iterator[Finding]:
     yield Finding("settings", OK, "the settings file and TONDO_* variables are valid")
-    for what, hint in deprecations(platform.settings):
-        yield Finding("settings", NOTICE, what, hint)
+    for message, hint in deprecations(platform.settings):
+        yield Finding("settings", NOTICE, message, hint)
 
 
 def _ports(platform: Platform) -> Iterator[Finding]:
@@ -147,26 +147,26 @@ def _ports(platform: Platform) -> Iterator[Finding]:
         if is_free(needed.port, needed.host):
             yield Finding(name, OK, f"free, for {needed.purpose}")
         else:
-            what = f"needed for {needed.purpose}, in use by {holder(needed.port)}"
-            yield Finding(name, BROKEN, what, f"Run: export {needed.variable}={free_port()}")
+            message = f"needed for {needed.purpose}, in use by {holder(needed.port)}"
+            yield Finding(name, BROKEN, message, f"Run: export {needed.variable}={free_port()}")
 
 
 def _bindings(platform: Platform) -> Iterator[Finding]:
     settings, serving = platform.settings, platform.settings.serving
     pages = f"metrics ({serving.haproxy_metrics_port}) and stats ({serving.haproxy_stats_port})"
-    what = f"HAProxy's {pages} pages listen on every interface; no setting changes that"
+    message = f"HAProxy's {pages} pages listen on every interface; no setting changes that"
     hint = "Close these ports in the firewall if other machines can reach this one."
-    yield Finding("bindings", NOTICE, what, hint)
+    yield Finding("bindings", NOTICE, message, hint)
     if settings.http.host not in ("127.0.0.1", "localhost"):
-        what = f"predictions listen on {settings.http.host}"
+        message = f"the prediction service listens on {settings.http.host}"
         hint = f"{_BEFORE_UP}export TONDO_HTTP_HOST=127.0.0.1"
-        yield Finding("predictions", NOTICE, what, hint)
+        yield Finding("predictions", NOTICE, message, hint)
 
 
 def _single_sign_on(platform: Platform) -> Iterator[Finding]:
     if issuer := platform.settings.sign_on.issuer:
         keys_of(issuer)
-        yield Finding("single sign on", OK, f"{issuer} answers")
+        yield Finding("single sign on", OK, f"{issuer} is reachable")
 
 
 def _haproxy(platform: Platform) -> Iterator[Finding]:
@@ -174,20 +174,20 @@ def _haproxy(platform: Platform) -> Iterator[Finding]:
         yield Finding("haproxy", OK, str(binary))
         return
     effect = "Ray's own proxy is slower and does not retry a request when its replica dies"
-    hint = "Run: pip install 'ray[serve]'" if sys.platform == "linux" else "Only Linux has it."
+    hint = "Run: pip install 'ray[serve]'" if sys.platform == "linux" else "Requires Linux."
     yield Finding("haproxy", NOTICE, f"not installed; {effect}", hint)
 
 
 def _online_store(platform: Platform) -> Iterator[Finding]:
     probe = Version("doctor@0", 1, 0)
     with tempfile.TemporaryDirectory(dir=platform.home.root) as folder:
-        elsewhere = platform.settings.model_copy(update={"home": Path(folder)})
-        store = Platform(elsewhere).online()
+        temp_settings = platform.settings.model_copy(update={"home": Path(folder)})
+        store = Platform(temp_settings).online()
         store.write_tail(probe, [(b"k", b"v")])
         store.drop(probe)
     kind = platform.settings.online.store
-    place = "the local disk" if kind == "embedded" else kind
-    yield Finding("online store", OK, f"writes to {place}")
+    backend = "the local disk" if kind == "embedded" else kind
+    yield Finding("online store", OK, f"writes to {backend}")
 
 
 def _shared_cache(platform: Platform) -> Iterator[Finding]:
@@ -201,13 +201,13 @@ def _shared_cache(platform: Platform) -> Iterator[Finding]:
         secret = settings.cache_redis_password_file
         key = f"REDISCLI_AUTH=$(cat {quote(secret)}) " if secret else ""
         command = f"{key}redis-cli -u {settings.cache_redis_url} config set maxmemory 1gb"
-        yield Finding("shared cache", BROKEN, "Redis drops new entries at once", f"Run: {command}")
+        yield Finding("shared cache", BROKEN, "Redis is evicting new entries", f"Run: {command}")
     elif _has_head_state(platform.settings.online.cache_redis_url) and cache.may_evict():
-        what = "Ray's head keeps its state in this Redis, which drops keys when it is full"
+        message = "the Ray head stores its state in this Redis, which evicts keys when full"
         hint = "Set its maxmemory-policy to noeviction, and its maxmemory to what the cache needs."
-        yield Finding("shared cache", BROKEN, what, hint)
+        yield Finding("shared cache", BROKEN, message, hint)
     else:
-        yield Finding("shared cache", OK, "Redis keeps new entries")
+        yield Finding("shared cache", OK, "Redis accepts writes")
 
 
 def _has_head_state(url: str) -> bool:
@@ -219,7 +219,7 @@ def _has_head_state(url: str) -> bool:
 def _data_centres(platform: Platform) -> Iterator[Finding]:
     for name, views in platform.missed_by_data_centres().items():
         if views:
-            what = f"{name} was down and missed writes to {', '.join(views)}; others answer"
+            what = f"{name} was down and missed writes to {', '.join(views)}; others serve reads"
             names = dict.fromkeys(view.partition("@")[0] for view in views)
             commands = " && ".join(f"tondo features materialize {view}" for view in names)
             yield Finding("data centres", NOTICE, what, f"Run: {commands}")
@@ -241,9 +241,9 @@ def _writers(platform: Platform) -> Iterator[Finding]:
 def _alerts(platform: Platform) -> Iterator[Finding]:
     if platform.cluster() is None:
         return
-    noted = AlertBook(platform.home.alerts).read(platform.clock.now())[0]
+    alerts = AlertBook(platform.home.alerts).read(platform.clock.now())[0]
     problems = [f"{each.resource}: {each.text}" for each in unchecked(platform)]
-    problems += [f"{each.resource}: {each.text}" for each in noted if each.ended is None]
+    problems += [f"{each.resource}: {each.text}" for each in alerts if each.ended is None]
     if not problems:
         yield Finding("alerts", OK, "checked within the last minute; none is open")
         return
@@ -272,16 +272,16 @@ def _make_private(path: Path) -> str:
 def _ray_token(platform: Platform) -> Iterator[Finding]:
     mode = os.environ.get("RAY_AUTH_MODE", "token")
     if mode != "token":
-        what = f"RAY_AUTH_MODE={mode}: anyone who reaches Ray's port can run code here"
-        yield Finding("ray token", NOTICE, what, f"{_BEFORE_UP}unset RAY_AUTH_MODE")
+        message = f"RAY_AUTH_MODE={mode}: anyone who reaches Ray's port can run code here"
+        yield Finding("ray token", NOTICE, message, f"{_BEFORE_UP}unset RAY_AUTH_MODE")
         return
-    place = Path(os.environ.get("RAY_AUTH_TOKEN_PATH", Path.home() / ".ray" / "auth_token"))
-    if "RAY_AUTH_TOKEN" in os.environ or not place.exists():
+    path = Path(os.environ.get("RAY_AUTH_TOKEN_PATH", Path.home() / ".ray" / "auth_token"))
+    if "RAY_AUTH_TOKEN" in os.environ or not path.exists():
         yield Finding("ray token", OK, "set, or created by the first tondo up")
         return
-    bits = stat.S_IMODE(place.stat().st_mode)
-    state, hint = (NOTICE, _make_private(place)) if bits & 0o077 else (OK, "")
-    yield Finding("ray token", state, f"{place}, mode {bits:o}", hint)
+    bits = stat.S_IMODE(path.stat().st_mode)
+    state, hint = (NOTICE, _make_private(path)) if bits & 0o077 else (OK, "")
+    yield Finding("ray token", state, f"{path}, mode {bits:o}", hint)
 
 
 _CHECKS = (

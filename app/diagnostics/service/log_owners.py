@@ -1,4 +1,4 @@
-"""Decides who may read a log line: the members of the project that it is about, and operators."""
+"""Access control for logs: a line is visible to its project's members and to operators."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.serving.web.access import subject_of
 
 
 class LogAccess:
-    """What a caller may read of all that was logged since a time (UTC µs)."""
+    """Decides which log entries since a given time (UTC µs) a caller may read."""
 
     def __init__(self, platform: Platform, who: Identity, since: int) -> None:
         self._who = who
@@ -32,11 +32,11 @@ class LogAccess:
     def allows_line(self, line: Mapping[str, Any]) -> bool:
         """Whether the caller may read a line of a process."""
         subject, at = subject_of_line(line), round(line["time"] * SECOND)
-        # The traceback of a chain is that of one of its parts, which may be another project's.
+        # A chain's traceback comes from one of its parts, which may belong to another project.
         return all(self._allows(each, at) for each in (subject, *self._parts.get(subject, ())))
 
     def allows_prediction(self, family: str, at: int) -> bool:
-        """Whether the caller may read what a model family or a chain answered at a time."""
+        """Returns whether the caller may read a family's or chain's prediction logged at ``at``."""
         chain = f"models/{family}"
         return self._allows(chain if chain in self._parts else f"ModelFamily/{family}", at)
 
@@ -48,9 +48,9 @@ class LogAccess:
 
 
 def subject_of_line(line: Mapping[str, Any]) -> str:
-    """What a line is about, by its fields; "" if they do not say.
+    """Returns the resource that a log line refers to, or "" if it names none.
 
-    The request id is not used: clients choose it, so two projects can have the same.
+    The request id is not used because clients choose it, so it can collide across projects.
     """
     if "path" in line:
         return subject_of(str(line["path"]))

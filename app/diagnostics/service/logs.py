@@ -1,4 +1,4 @@
-"""``tondo logs``: what the platform has logged, and all that is known of one request."""
+"""Collects log lines from all nodes, and a request's logged predictions, for ``tondo logs``."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _SECONDS = 30.0
 
 
 class LogLine(TypedDict):
-    """The fields that every line of a process has, among any others; ``time`` is in UTC seconds."""
+    """The fields common to all log lines; ``time`` is in UTC seconds."""
 
     time: float
     level: str
@@ -54,11 +54,11 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Lo
     from tondo.app.diagnostics.service.log_owners import LogAccess
 
     cluster = platform.cluster()
-    lines, silent = ([], []) if cluster is None else logged(cluster, request, since / SECOND)
+    lines, unreachable = ([], []) if cluster is None else logged(cluster, request, since / SECOND)
     # The predictions of a request are shown however old they are.
     access = LogAccess(platform, who, 0 if request else since)
     lines = [line for line in lines if _has_request_id(line, request) and access.allows_line(line)]
-    warnings = [_missing_node_warning(node, platform.clock.now()) for node in silent]
+    warnings = [_missing_node_warning(node, platform.clock.now()) for node in unreachable]
     rows = [(line["time"], _of_line(line)) for line in lines]
     if request:
         rows += _predictions(platform, request, access)
@@ -76,16 +76,17 @@ def _has_request_id(line: NodeLogLine, request: str) -> bool:
 
 def _missing_node_warning(node: str, now: int) -> NodeLogLine:
     """A warning that the log lines of a node are missing."""
-    message = "this node did not answer, so its log lines are missing"
+    message = "this node did not respond, so its log lines are missing"
     return _warning(now / SECOND, message, node)
 
 
 def earlier_run_warnings(
     home: Home, clock: Clock, started_at: float, since: int
 ) -> list[NodeLogLine]:
-    """A warning if the platform also ran after ``since`` (UTC µs) and before its start (s).
+    """Returns a warning if the requested period includes an earlier run of the platform.
 
-    Ray begins a new log folder at each start, next to those of any other cluster on the machine.
+    Ray creates a new log folder at each start, so earlier lines are not read. ``since`` is in UTC
+    µs and ``started_at`` in seconds.
     """
     downtime = LevelLedger(home.levels).coverage(clock.now()).downtime
     if not any(since < period.start < started_at * SECOND for period in downtime):
@@ -105,14 +106,14 @@ def _warning(time: float, message: str, node: str = "") -> NodeLogLine:
 
 
 def _of_line(line: NodeLogLine) -> LogEntry:
-    about = {name: value for name, value in line.items() if name not in _ABOUT}
+    fields = {name: value for name, value in line.items() if name not in _ABOUT}
     return {
         "at": written(int(line["time"] * SECOND)),
         "source": line["logger"],
         "node": line["node"],
         "level": line["level"],
         "text": line["message"],
-        "about": about,
+        "about": fields,
     }
 
 
@@ -132,21 +133,21 @@ def _predictions(
             if not access.allows_prediction(row["family"], at):
                 continue
             model, latency = f"{row['family']}:{row['version']}", row["latency_us"] / 1_000
-            about = {name: row[name] for name in ("request_id", "row", "degradation")}
-            about |= {name: orjson.loads(row[name]) for name in ("entities", "request")}
+            fields = {name: row[name] for name in ("request_id", "row", "degradation")}
+            fields |= {name: orjson.loads(row[name]) for name in ("entities", "request")}
             data: LogEntry = {
                 "at": written(at),
                 "source": "prediction log",
                 "node": "",
                 "level": "INFO",
-                "text": f"{model} ({row['arm']}) answered {row[PREDICTION]} in {latency:g} ms",
-                "about": about,
+                "text": f"{model} ({row['arm']}) predicted {row[PREDICTION]} in {latency:g} ms",
+                "about": fields,
             }
             yield at / SECOND, data
 
 
 def lines_in(folder: Path, text: str, since: float) -> Iterator[LogLine]:
-    """The JSON lines of a folder that contain a text and were logged after ``since`` (s)."""
+    """Yields the JSON log lines in a folder that contain ``text``, from ``since`` (s) onward."""
     encoded = orjson.dumps(text)[1:-1]
     for path in folder.glob(_FILES):
         if path.stat().st_mtime < since:
@@ -157,7 +158,7 @@ def lines_in(folder: Path, text: str, since: float) -> Iterator[LogLine]:
 
 
 def logged(cluster: Cluster, text: str, since: float) -> tuple[list[NodeLogLine], list[str]]:
-    """The lines of all nodes, each with its ``node``, and the nodes that did not answer."""
+    """Returns the matching lines from all nodes, and the nodes that did not respond."""
     ray = connect(cluster)
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
@@ -165,19 +166,19 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[NodeLogLine]
     nodes = [node for node in ray.nodes() if node["Alive"]]
     strategies = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
     calls = [read.options(scheduling_strategy=each).remote(text, since) for each in strategies]
-    answered, _ = ray.wait(calls, num_returns=len(calls), timeout=_SECONDS)
-    lines, silent = list[NodeLogLine](), list[str]()
+    ready, _ = ray.wait(calls, num_returns=len(calls), timeout=_SECONDS)
+    lines, unreachable = list[NodeLogLine](), list[str]()
     for node, call in zip(nodes, calls, strict=True):
-        if call in answered:
-            with suppress(ray.exceptions.RayError):  # the node has gone meanwhile
+        if call in ready:
+            with suppress(ray.exceptions.RayError):  # the node has left the cluster
                 lines += ray.get(call)
                 continue
-        silent.append(node["NodeManagerHostname"])
-    return lines, silent
+        unreachable.append(node["NodeManagerHostname"])
+    return lines, unreachable
 
 
 def _here(text: str, since: float) -> list[NodeLogLine]:
-    """The lines of the node that this runs on."""
+    """Returns the matching log lines on the current node."""
     import ray
 
     context = ray.get_runtime_context()
@@ -186,7 +187,7 @@ def _here(text: str, since: float) -> list[NodeLogLine]:
 
 
 def _read(line: bytes) -> LogLine | None:
-    """A line that a process of the platform has logged, or None."""
+    """Parses a JSON log line; returns None if the platform did not write it."""
     try:
         data = orjson.loads(line)
     except orjson.JSONDecodeError:

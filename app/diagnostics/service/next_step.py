@@ -24,7 +24,7 @@ _OPERATOR = Identity("", {EVERYWHERE: Role.OPERATOR})
 
 
 def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
-    """The next command on the way from data to a prediction in the caller's projects.
+    """Suggests the next command toward serving a model in the caller's projects.
 
     None if there is none to suggest, or if the caller may not run it.
     """
@@ -36,7 +36,7 @@ def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
 def _commands(
     platform: Platform, catalog: Catalog, gallery: Gallery, who: Identity
 ) -> Iterator[tuple[str, str]]:
-    """What is left to do, in order, and in which project; only the first is sure to work now."""
+    """Yields the remaining (command, project) steps in order; later ones depend on the first."""
 
     def visible(kind: str) -> list[Resource]:
         resources = (stored.resource for stored in catalog.list(kind))

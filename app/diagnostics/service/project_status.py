@@ -1,4 +1,4 @@
-"""The status of the platform and its diagnosis, as the members of a project see them."""
+"""Filters ``tondo status`` and ``tondo doctor`` results for project members."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def visible_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list
     """
     if who.may(Role.OPERATOR, EVERYWHERE):
         return list(rows)
-    projects, shown = _projects(platform, rows), []
+    projects, visible = _projects(platform, rows), []
     for row in rows:
         project = projects.get(row.subject, "")
         if who.may(Role.VIEWER, project):
-            shown.append(replace(row, why=hint_for(who, row.why, project)))
+            visible.append(replace(row, why=hint_for(who, row.why, project)))
         elif not row.subject:
-            shown.append(replace(row, why="" if _state(row) == OK else ASK_OPERATOR))
-    return shown
+            visible.append(replace(row, why="" if _state(row) == OK else ASK_OPERATOR))
+    return visible
 
 
 def findings(rows: Sequence[Row], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
@@ -50,8 +50,10 @@ def findings(rows: Sequence[Row], problems: Sequence[AttentionItem]) -> Iterator
             yield Finding(row.process, state, f"{summary}; {row.why}", "Run: tondo logs")
         else:
             yield Finding(row.process, state, summary, row.why)
-    for each in problems:
-        yield Finding(f"{each['kind']}/{each['name']}", BROKEN, each["text"], each["hint"])
+    for problem in problems:
+        yield Finding(
+            f"{problem['kind']}/{problem['name']}", BROKEN, problem["text"], problem["hint"]
+        )
 
 
 def _state(row: Row) -> str:
@@ -63,7 +65,7 @@ def _state(row: Row) -> str:
 
 
 def _projects(platform: Platform, rows: Sequence[Row]) -> Mapping[str, str]:
-    """The project of each subject that rows can have."""
+    """Maps each possible row subject to its project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]
     families = families_in(platform)

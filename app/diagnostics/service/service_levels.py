@@ -1,4 +1,4 @@
-"""How the requests to each model end, beside the service levels that its project promises."""
+"""Measures each model's request outcomes against its project's SLOs."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ from tondo.features.offline.lake import Lake
 _SECONDS = 10.0
 _NONE = Counts()
 _STALE = MINUTE
-"""Counts arrive every few seconds, so after this time nobody is counting."""
+"""Counts arrive every few seconds, so a gap this long means that counting has stopped."""
 
 
 class ModelLevels(NamedTuple):
-    """A deployed model or chain, what its project promises, and how the requests to it ended."""
+    """A deployed model or chain, with its project's SLOs and its request outcomes."""
 
     model: str
     deployment: Resource
@@ -54,12 +54,12 @@ class ModelLevels(NamedTuple):
 
     @property
     def budget_left(self) -> float | None:
-        """The share of the error budget that is left; None if that cannot be judged."""
+        """The fraction of the error budget that remains, or None if there is too little data."""
         used = self.month.spent(self.promised.slo.availability)
         return None if used is None else max(1 - used, 0.0)
 
     def data(self) -> ServiceLevels:
-        """As people read it."""
+        """Returns the service levels as an API result."""
         slo = self.promised.slo
         return {
             "deployment": self.deployment.name,
@@ -82,7 +82,10 @@ class ModelLevels(NamedTuple):
 
 
 def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
-    """All deployed models and chains, or those of a project. Raises NotFound for the project."""
+    """Returns service levels for all deployed models and chains, optionally in one project.
+
+    Raises NotFound if the project does not exist.
+    """
     observed = _Observed(platform)
     with platform.catalog() as catalog:
         if project:
@@ -91,30 +94,30 @@ def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
         created = catalog.creation_times("Chain", "Deployment") if observed.downtime else {}
         signals = replace(observed.signals, unserved=_unserved(catalog))
     projects, levels = projects_in(resources), []
-    for model, each in (served_models(resources) | dict(chains_in(resources))).items():
-        if project in ("", each.project):
-            promised, since = projects[each.project], created.get(each.address, 0)
+    for model, resource in (served_models(resources) | dict(chains_in(resources))).items():
+        if project in ("", resource.project):
+            spec, since = projects[resource.project], created.get(resource.address, 0)
             month, hour = (observed.period(model, length, since) for length in (WINDOW, RECENT))
-            health = signals.health(model, each.address, promised.slo.availability)
-            levels.append(ModelLevels(model, each, promised, month, hour, health))
+            health = signals.health(model, resource.address, spec.slo.availability)
+            levels.append(ModelLevels(model, resource, spec, month, hour, health))
     return levels
 
 
 def unhealthy(platform: Platform, deployments: Iterable[Resource]) -> dict[str, Health]:
-    """The health of each of these deployments that is not ok, by name."""
+    """Returns the health of the unhealthy deployments, keyed by name."""
     with platform.catalog() as catalog:
         projects = projects_in(catalog.resources("Project"))
         unserved = _unserved(catalog)
     signals = replace(_Observed(platform).signals, unserved=unserved)
     health = {}
     for each in deployments:
-        model, promised = each.spec.get("model") or each.spec["family"], projects[each.project].slo
-        health[each.name] = signals.health(model, each.address, promised.availability)
+        model, slo = each.spec.get("model") or each.spec["family"], projects[each.project].slo
+        health[each.name] = signals.health(model, each.address, slo.availability)
     return {name: each for name, each in health.items() if each.state != "ok"}
 
 
 def _unserved(catalog: Catalog) -> dict[str, str]:
-    """Why deployments serve nothing, and so the chains that they are part of, by address."""
+    """Maps each deployment or chain that is not serving to the reason, by address."""
     stored = catalog.list("Chain", "Deployment")
     deployments = (each for each in stored if each.resource.kind == "Deployment")
     reasons = {d.resource.address: why for d in deployments if (why := why_unserved(d.status))}
@@ -157,13 +160,13 @@ class _Observed:
         )
 
     def period(self, model: str, length: int, created_at: int) -> Period:
-        """The last ``length`` of a model. Downtime before it was deployed does not count."""
+        """Returns a model's counts for the last ``length`` µs, ignoring pre-deployment downtime."""
         counts, start = self._counts(length).get(model, _NONE), max(self._now - length, created_at)
         estimated = self._coverage.estimates.get(length, {}).get(model, 0)
-        if more := round(self._coverage.rates.get(model, 0) * self._ongoing.length(start)):
-            counts = replace(counts, failed=counts.failed + more)
+        if missed := round(self._coverage.rates.get(model, 0) * self._ongoing.length(start)):
+            counts = replace(counts, failed=counts.failed + missed)
         downtime, unobserved = self._downtime_since(start), min(self._unobserved, length)
-        return Period(counts, self._now - start, estimated + more, downtime, unobserved)
+        return Period(counts, self._now - start, estimated + missed, downtime, unobserved)
 
 
 def _started_at(platform: Platform) -> int:
@@ -176,10 +179,10 @@ def _started_at(platform: Platform) -> int:
 def service_levels(
     platform: Platform, project: str = "", *, has_freshness: bool = True
 ) -> list[DeploymentSlo]:
-    """What the project of each deployment promises, and what was measured.
+    """Returns each deployment's SLOs and measured service levels.
 
-    Looking for the newest events of its sources can be left out. Raises NotFound if there is no
-    such project.
+    Pass ``has_freshness=False`` to skip the source freshness lookup. Raises NotFound if the project
+    does not exist.
     """
     models = measured(platform, project)
     if not has_freshness:
@@ -201,7 +204,7 @@ def _counts(period: Period) -> SloPeriod:
         "failed": counts.failed,
         "late": counts.late,
         "availability": period.availability,
-        # Replicas and front doors are read at different times.
+        # Replicas and proxies are read at different times.
         "lateShare": min(counts.late / counts.answered, 1.0) if counts.answered else None,
         "estimated": period.estimated,
         "downSeconds": period.downtime / SECOND,
@@ -226,13 +229,13 @@ class _Sources:
         sources = {view.view.source.name: view.view.source for view in views}
         return [self._freshness(source, allowed).data() for source in sources.values()]
 
-    def _freshness(self, source: Source, allowed: int) -> Freshness:
-        key = source.name, allowed
+    def _freshness(self, source: Source, max_age: int) -> Freshness:
+        key = source.name, max_age
         if key not in self._known:
             self._known[key] = Freshness(source.name, None)
             if source.at is not None or source.table in self._tables:
-                with suppress(Unavailable):  # a table outside that cannot be reached
-                    (self._known[key],) = freshness_of(self._lake, [source], self.now, allowed)
+                with suppress(Unavailable):  # an unreachable external table
+                    (self._known[key],) = freshness_of(self._lake, [source], self.now, max_age)
         return self._known[key]
 
     @cached_property
@@ -249,9 +252,9 @@ class _Sources:
 
 
 def traffic(platform: Platform) -> dict[str, ModelTraffic]:
-    """The counts of each model since the start of the replicas; none if these do not answer.
+    """Returns each model's request counts since the replicas started; empty if they are down.
 
-    ``latencies`` has the number of answers by the longest latency (µs) in their bucket.
+    ``latencies`` is a histogram keyed by bucket upper bound (µs).
     """
     cluster = platform.cluster()
     if cluster is None:
@@ -261,13 +264,13 @@ def traffic(platform: Platform) -> dict[str, ModelTraffic]:
 
     try:
         replicas = traffic_of(platform.settings.serving.places, _SECONDS)
-    except Exception:  # the home page says what does not run
+    except Exception:  # the overview reports outages separately
         return {}
     return added_up(replicas)
 
 
 def added_up(replicas: Iterable[Mapping[str, Any]]) -> dict[str, ModelTraffic]:
-    """The counts of several replicas as those of one."""
+    """Sums the per-model counts from several replicas."""
     counts = defaultdict[str, Counter[str]](Counter)
     latencies = defaultdict[str, Counter[int]](Counter)
     for models in replicas:
@@ -285,5 +288,5 @@ def added_up(replicas: Iterable[Mapping[str, Any]]) -> dict[str, ModelTraffic]:
 
 
 def longest(bucket: int) -> int:
-    """The end of a bucket of ``Outcomes.latencies``, in µs."""
+    """Returns the upper bound (µs) of an ``Outcomes.latencies`` bucket."""
     return round(2 ** (bucket / 2))

@@ -32,9 +32,9 @@ T = TypeVar("T")
 _SECONDS = 10.0
 UP, DOWN = "up", "down"
 _LEAVING = "model "
-"""Begins the rows of models whose deployment was deleted."""
+"""Row name prefix for models whose deployment was deleted."""
 JOBS = "jobs/"
-"""Begins the subject of a Ray job."""
+"""Subject prefix for Ray jobs."""
 API = "tondo-api"
 """The Serve application of the control API."""
 
@@ -54,7 +54,7 @@ class Row:
     subject: str = field(default="", compare=False)
 
     def data(self) -> ProcessStatus:
-        """As JSON-able data."""
+        """Returns the row as a JSON-serializable dict."""
         return {
             "process": self.process,
             "desired": self.desired,
@@ -65,12 +65,12 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Live:
-    """The cluster's state: actors, the control loop, Serve and running jobs.
+    """A snapshot of the cluster: actors, the control loop, Serve and running jobs.
 
-    ``streams`` has the health of each worker that answered. ``serving`` has the state of each of
-    Serve's shared applications and the number of its running replicas, by place; ``own`` has the
-    dedicated replicas of models, ``api`` the state of the control API, and ``apart`` the nodes with
-    disks of their own. ``services`` are the optional ones that run, or None if that is unknown.
+    ``streams`` holds the health of each worker that responded. ``serving`` maps each shared pool to
+    its state and replica count. ``own`` holds the dedicated replicas, ``api`` the control API's
+    state, and ``apart`` the nodes without the shared home. ``services`` lists the running optional
+    services, or is None if unknown.
     """
 
     actors: Mapping[str, str]
@@ -116,26 +116,26 @@ def _stopped(cluster: Cluster | None, problem: str | None) -> Row:
     if cluster is None:
         return Row("ray", DOWN, DOWN)
     if problem is None:
-        return Row("ray", UP, DOWN, "its first process has ended; restart it: tondo up")
+        return Row("ray", UP, DOWN, "the head process has exited; restart it: tondo up")
     return Row("ray", UP, "not answering", problem)
 
 
 def _look(home: Home, settings: Settings, cluster: Cluster) -> Live | str:
-    """The cluster's state, or why there is none; Ray waits a long time for a dead head."""
-    answers: SimpleQueue[Live | str] = SimpleQueue()
+    """Returns the cluster's state or an error message; times out, as Ray hangs on a dead head."""
+    results: SimpleQueue[Live | str] = SimpleQueue()
 
     def query() -> None:
         try:
-            answers.put(_query(home, settings, cluster))
+            results.put(_query(home, settings, cluster))
         except Exception as error:
-            answers.put(f"{type(error).__name__}: {error}".splitlines()[0])
+            results.put(f"{type(error).__name__}: {error}".splitlines()[0])
 
     # A daemon thread, so that this process can end while Ray is still waiting.
     Thread(target=query, daemon=True).start()
     try:
-        return answers.get(timeout=3 * _SECONDS)
+        return results.get(timeout=3 * _SECONDS)
     except Empty:
-        return f"no answer from {cluster.address} in {3 * _SECONDS:g} s"
+        return f"no response from {cluster.address} in {3 * _SECONDS:g} s"
 
 
 def _query(home: Home, settings: Settings, cluster: Cluster) -> Live:
@@ -159,7 +159,7 @@ def _query(home: Home, settings: Settings, cluster: Cluster) -> Live:
         states,
         worker_health(streams, _SECONDS),
         control,
-        {place: _serve_state(app_name(place)) for place in settings.serving.places},
+        {tier: _serve_state(app_name(tier)) for tier in settings.serving.places},
         _answer(partial(running_jobs, cluster), ()),
         _answer(own_replicas, {}),  # the rows of the shared replicas report it
         _serve_state(API)[0],
@@ -168,12 +168,12 @@ def _query(home: Home, settings: Settings, cluster: Cluster) -> Live:
     )
 
 
-def _answer(ask: Callable[[], T], otherwise: T) -> T:
-    """What is answered, or something else if there is no answer."""
+def _answer(query: Callable[[], T], default: T) -> T:
+    """Returns the result of a query, or a default if it fails."""
     try:
-        return ask()
+        return query()
     except Exception:
-        return otherwise
+        return default
 
 
 def _actor_states(cluster: Cluster) -> dict[str, str]:
@@ -182,12 +182,12 @@ def _actor_states(cluster: Cluster) -> dict[str, str]:
     # Without an address Ray queries the cluster that was started last on this machine.
     actors = list_actors(cluster.dashboard, limit=1_000)
     ours = [a for a in actors if a.name and a.ray_namespace == NAMESPACE]
-    # Of two actors with one name the live one counts.
+    # If two actors share a name, the live one wins.
     return {a.name: a.state for a in sorted(ours, key=lambda a: a.state != "DEAD")}
 
 
 def _serve_state(application: str) -> tuple[str, int | None]:
-    """The state of an application of Serve, and how many of its predictor replicas run."""
+    """Returns a Serve application's state and its number of running predictor replicas."""
     from ray import serve
 
     from tondo.serving.on_ray import DEPLOYMENT
@@ -195,7 +195,7 @@ def _serve_state(application: str) -> tuple[str, int | None]:
     try:
         details = serve.status().applications.get(application)
     except Exception as error:
-        return f"Serve does not answer: {type(error).__name__}", None
+        return f"Serve is not responding: {type(error).__name__}", None
     if details is None:
         return "the application is not deployed", None
     predictor = details.deployments.get(DEPLOYMENT)
@@ -222,18 +222,22 @@ def _control(live: Live) -> Row:
 
 
 def _serving(settings: Settings, live: Live) -> Iterator[Row]:
-    least, most = settings.fewest_replicas, settings.serving.most_replicas
-    desired = str(least) if most == least else f"{least} to {most}"
-    for place, (state, running) in live.serving.items():
-        name = f"predictor replicas, tier {place}" if place else "predictor replicas"
-        why = "" if running is not None and least <= running <= most else state
+    minimum, maximum = settings.fewest_replicas, settings.serving.most_replicas
+    desired = str(minimum) if maximum == minimum else f"{minimum} to {maximum}"
+    for tier, (state, running) in live.serving.items():
+        name = f"predictor replicas, tier {tier}" if tier else "predictor replicas"
+        why = "" if running is not None and minimum <= running <= maximum else state
         yield Row(name, desired, "-" if running is None else str(running), why)
-    for model, own in sorted(live.own.items()):
-        why = "" if least <= own.running <= most else own.state
-        routing = "" if own.is_asked else "the shared replicas answer"
+    for model, dedicated in sorted(live.own.items()):
+        why = "" if minimum <= dedicated.running <= maximum else dedicated.state
+        routing = "" if dedicated.is_asked else "served by the shared replicas"
         notes = "; ".join(filter(None, (why, routing)))
         yield Row(
-            f"predictor replicas, {model}", desired, str(own.running), notes, f"models/{model}"
+            f"predictor replicas, {model}",
+            desired,
+            str(dedicated.running),
+            notes,
+            f"models/{model}",
         )
 
 
@@ -252,7 +256,7 @@ def _services(home: Home, live: Live) -> Iterator[Row]:
         return
     for service in services:
         if live.services is None:
-            yield Row(service.title, UP, "-", "Serve does not answer")
+            yield Row(service.title, UP, "-", "Serve is not responding")
         elif service in live.services:
             yield Row(service.title, UP, UP)
         else:
@@ -305,24 +309,24 @@ def _message_counts(health: StreamWorkerHealth) -> str:
     if health["rejected_after_copy"]:
         others.append(f"{health['rejected_after_copy']:,} rejected later, see its dead letters")
     if health["duplicates"]:
-        others.append(f"{health['duplicates']:,} dropped for a repeated event_id")
+        others.append(f"{health['duplicates']:,} dropped for a duplicate event_id")
     return f"{text} ({', '.join(others)})" if others else text
 
 
 def _leaving(home: Home, stored: tuple[Stored, ...]) -> list[Row]:
-    """The models that still answer although their deployment was deleted."""
+    """Returns rows for models that are still served after their deployment was deleted."""
     state = load_state(home.serving_state)
     deployed = deployed_models(each.resource for each in stored)
     models = () if state is None else state.models
-    gone = {m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT}
+    deleted = {m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT}
     return [
         Row(f"{_LEAVING}{name}", "-", f"version {number}", subject=f"models/{name}")
-        for name, number in gone.items()
+        for name, number in deleted.items()
     ]
 
 
 def is_leaving(process: str, model: str) -> bool:
-    """Whether a row is that of this model, or of any (""), whose deployment was deleted."""
+    """Returns whether a row is for a deleted deployment's model; "" matches any model."""
     return process == _LEAVING + model if model else process.startswith(_LEAVING)
 
 

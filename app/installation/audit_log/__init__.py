@@ -1,1 +1,1 @@
-"""Writes the audit log entries of changes that leave no new resource or model version."""
+"""Audit logging for changes that do not create a resource or model version."""

@@ -1,4 +1,4 @@
-"""Entries of the audit log for attempts that leave no new resource or model version."""
+"""Audit log entries for operations that do not create a resource or model version."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NOT_RECORDED = "unknown"
 """The outcome of an entry from a release that did not record outcomes."""
 UNSUCCESSFUL = (REFUSED, FAILED, CANCELLED, INTERRUPTED)
 FAILED_SUFFIX = " failed"
-"""Ends the action of an unsuccessful attempt in rows, for readers that do not know ``outcome``."""
+"""Appended to an unsuccessful action's name, for clients that predate ``outcome``."""
 FORMAT = 2
 
 _SECRETS = (
@@ -35,10 +35,10 @@ _LONGEST_TEXT, _LONGEST_REASON = 4_000, 300
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What somebody tried to do to something, at a time in UTC µs, and how it ended.
+    """An audit log entry: the actor, action, target, time (UTC µs) and outcome.
 
-    ``kind`` is empty for a model. ``count`` is the number of equal attempts that the entry stands
-    for. The defaults are what a line of format 1 means.
+    ``kind`` is empty for a model. ``count`` is the number of identical attempts that the entry
+    represents. The defaults apply to lines in format 1.
     """
 
     at: int
@@ -58,7 +58,7 @@ class Change:
         return replace(self, action=action, outcome=FAILED, what="", reason=self.what)
 
     def cleaned(self) -> Change:
-        """The entry as it is stored: without secrets, row values or control characters."""
+        """Returns a copy that is safe to store: no secrets, row values or control characters."""
         reason = _URL_PATH.sub(r"\1/***", _clean(without_any_values(self.reason)))
         return replace(
             self,
@@ -71,19 +71,19 @@ class Change:
 
 
 def outcome_of(error: BaseException) -> str:
-    """How an attempt ended that raised this error."""
+    """Returns the audit outcome for an attempt that raised ``error``."""
     if isinstance(error, KeyboardInterrupt | Cancelled):
         return CANCELLED
     return REFUSED if isinstance(error, Hidden) or is_denial(error) else FAILED
 
 
 def reason_for(error: BaseException) -> str:
-    """Why an attempt ended. The messages of unexpected errors may contain anything."""
+    """Returns the failure reason; for unexpected errors only the type, to avoid leaking data."""
     return error.what if isinstance(error, TondoError) else type(error).__name__
 
 
 def shortened(text: str, size: int) -> str:
-    """The start of a text, at most ``size`` bytes in UTF-8."""
+    """Truncates a string to at most ``size`` UTF-8 bytes."""
     return text.encode()[:size].decode(errors="ignore")
 
 

@@ -46,11 +46,11 @@ from tondo.genai_gateway.records.chain import chained_line, last_line
 from tondo.serving.refusals import Refusal
 
 PLATFORM = "Platform"
-"""The kind of the installation as a whole."""
+"""The entry kind for changes to the whole installation."""
 MLFLOW = "MLflow"
-"""The kind of what the MLflow server stores; each name begins with its project and a slash."""
+"""The entry kind for MLflow objects, whose names start with ``<project>/``."""
 current_work: ContextVar[str] = ContextVar("tondo_work", default="")
-"""The id of the background work that this process does, which a caller may cancel."""
+"""The id of the cancelable background job that this process is running."""
 _KILLED = "its process was killed, or its machine went down"
 _RECORDED = "_is_in_audit_log"
 _log = logging.getLogger("tondo.record")
@@ -58,9 +58,9 @@ _log = logging.getLogger("tondo.record")
 
 @dataclass(slots=True)
 class Attempt:
-    """How the block of ``on_record`` ends unless it raises; the block may change it.
+    """The outcome to record if an audited block does not raise. The block may modify it.
 
-    ``result`` is added to the entry's details, for what is known only afterwards.
+    ``result`` is appended to the entry's details, for information that is only known afterward.
     """
 
     outcome: str = DONE
@@ -101,11 +101,11 @@ def on_record(
     """
     change = Change(platform.clock.now(), whoami(), action, kind, name, what, RUNNING).cleaned()
     attempt, path = Attempt(), _attempts(platform.home) / f"{uuid4().hex}.{current_work.get()}"
-    with ExitStack() as held:
+    with ExitStack() as stack:
         descriptor = None
         try:
             with _or_unavailable(platform, f"{action} {name}"), _locked(platform) as log:
-                descriptor = log.begin(path, change, held)
+                descriptor = log.begin(path, change, stack)
         except Unavailable as error:
             if required:
                 raise
@@ -120,8 +120,8 @@ def on_record(
         finally:
             if descriptor is not None:
                 what = ", ".join(filter(None, (change.what, attempt.result)))
-                ended = replace(change, what=what, outcome=attempt.outcome, reason=attempt.reason)
-                _end(platform, path, descriptor, ended.cleaned())
+                entry = replace(change, what=what, outcome=attempt.outcome, reason=attempt.reason)
+                _end(platform, path, descriptor, entry.cleaned())
 
 
 def try_on_record(platform: Platform, kind: str, name: str, action: str, what: str = "") -> None:
@@ -178,15 +178,15 @@ def mark_recorded(error: BaseException) -> None:
 
 
 def is_recorded(error: BaseException | None) -> bool:
-    """Whether the audit log has this error, or the one that it rewords."""
+    """Returns whether this error or one of its causes is already in the audit log."""
     return error is not None and (hasattr(error, _RECORDED) or is_recorded(error.__cause__))
 
 
 def settle(platform: Platform, *, is_final: bool = False) -> list[Change]:
-    """Appends interrupted attempts and the repeats of past hours; returns what is still pending.
+    """Writes interrupted attempts and past hours' repeat counts; returns the pending entries.
 
-    Pending are attempts that are running, and the repeats of this hour's refusals. With
-    ``is_final``, for a shutdown, these repeats are appended too.
+    Running attempts and this hour's repeated refusals stay pending. Pass ``is_final`` at shutdown
+    to write those repeats too.
     """
     return _snapshot(platform, is_final)[1]
 
@@ -202,7 +202,7 @@ def recorded_changes(platform: Platform) -> Iterator[Change]:
 
 
 def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, Change]]:
-    """Each line after a byte position: where it ends, its hash and its entry."""
+    """Yields the end offset, hash and entry for each line after a byte offset."""
     with suppress(FileNotFoundError), home.changes.open("rb") as file:
         file.seek(position)
         for line in file:
@@ -231,7 +231,7 @@ class _Log:
         os.ftruncate(self._descriptor, self.end)  # a crash may have left half a line
         if os.pwrite(self._descriptor, data, self.end) < len(data):
             os.ftruncate(self._descriptor, self.end)
-            raise OSError("no space is left")
+            raise OSError("no space left on device")
         os.fsync(self._descriptor)
         self._hash, self.end = latest, self.end + len(data)
 
@@ -287,9 +287,9 @@ def _or_unavailable(platform: Platform, subject: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        why = error.strerror or error
-        what = f"{subject}: this cannot be recorded in {platform.home.changes}: {why}"
-        raise Unavailable(what, "Nothing was changed. Free some disk space.") from error
+        reason = error.strerror or error
+        message = f"{subject}: cannot write to the audit log {platform.home.changes}: {reason}"
+        raise Unavailable(message, "Nothing was changed. Free some disk space.") from error
 
 
 def _end(platform: Platform, path: Path, descriptor: int, change: Change) -> None:
@@ -308,7 +308,7 @@ def _end(platform: Platform, path: Path, descriptor: int, change: Change) -> Non
 
 
 def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, list[Change]]:
-    """Where the log ends after settling it, if that is known, and the pending entries then."""
+    """Flushes the log; returns its end offset (None if unknown) and the pending entries."""
     if not (_attempts(platform.home).parent.exists() and platform.home.changes.exists()):
         return None, []
     try:
@@ -348,7 +348,7 @@ def _open_attempts(home: Home) -> Iterator[tuple[Path, Change | None, bool]]:
 def _write_state(descriptor: int, change: Change) -> None:
     line = orjson.dumps(change) + b"\n"
     if os.write(descriptor, line) < len(line):
-        raise OSError("no space is left")
+        raise OSError("no space left on device")
     os.fsync(descriptor)
 
 

@@ -23,10 +23,10 @@ _LONGEST = 200
 
 @dataclass(slots=True)
 class RefusalLimits:
-    """The state that all processes of an installation share.
+    """Rate-limit state for refusal entries, shared by all of an installation's processes.
 
-    ``used`` is the number of first lines of each caller today. ``repeats`` has each kind of refusal
-    of this hour, with the time of the latest and the count of those that are not written yet.
+    ``used`` counts each caller's first-occurrence lines today. ``repeats`` holds each distinct
+    refusal in this hour, with its latest time and unwritten count.
     """
 
     hour: int = 0
@@ -41,7 +41,7 @@ class RefusalLimits:
         return cls(state["hour"], Counter(state["used"]), {_kind(each): each for each in repeats})
 
     def to_json(self) -> bytes:
-        """The state as it is stored."""
+        """Serializes the state."""
         repeats = [*self.repeats.values()]
         return orjson.dumps({"hour": self.hour, "used": dict(self.used), "repeats": repeats})
 
@@ -49,7 +49,7 @@ class RefusalLimits:
         """Counts a refused or failed attempt, and returns the lines to write now."""
         name, what = shortened(change.name, _LONGEST), shortened(change.what, _LONGEST)
         change = replace(change, name=name, what=what)
-        # Strangers cannot be told apart, but a flood at one entrance need not hide the others.
+        # Anonymous callers share a quota per interface, so flooding one does not hide the others.
         caller = f"{UNKNOWN} {interface}" if change.actor == UNKNOWN else change.actor
         if _kind(change) not in self.repeats:
             if self.used[caller] < MOST_PER_DAY:
@@ -64,7 +64,7 @@ class RefusalLimits:
         return []
 
     def advance(self, now: int) -> list[Change]:
-        """Begins a new hour or day if it is time, and returns the lines to write now."""
+        """Rolls over to a new hour or day when due, and returns the lines to write now."""
         if now // HOUR == self.hour:
             return []
         if now // DAY != self.hour * HOUR // DAY:
@@ -85,7 +85,7 @@ class RefusalLimits:
 
 
 def request_action(outcome: str) -> str:
-    """The action of an entry about a request."""
+    """Returns the audit action for a request with the given outcome."""
     return "refuse" if outcome == REFUSED else "request"
 
 

@@ -1,6 +1,6 @@
 """Makes Ray's own clients act as the submitter when they are used inside a job.
 
-They would send Ray's token to the dashboard, and whatever they start would act as the operator.
+By default they send Ray's token to the dashboard, and whatever they start acts as the operator.
 Given an address such as ``MODULE://…``, they instead import that module and ask it for the real
 address and the headers. ``RAY_API_SERVER_ADDRESS`` takes precedence over the address in a script,
 and ``ray.init()`` does not read it.
@@ -23,7 +23,7 @@ def get_job_submission_client_cluster_info(
     metadata: Mapping[str, str] | None = None,
     **unused: Any,
 ) -> Any:
-    """Where a client of Ray sends its requests, and with which headers. Ray chose this name.
+    """Returns the URL and headers for a Ray client. Ray looks this function up by name.
 
     ``address`` is the dashboard's URL, or ``auto``.
     """

@@ -1,4 +1,4 @@
-"""What a process writes for those who wait for it: its progress, and a result or an error."""
+"""Files through which a background process reports its progress, result or error."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def write_progress(folder: Path, step: str, done: int, total: int) -> None:
 
 
 def latest_progress(folder: Path) -> tuple[str, int, int] | None:
-    """What was last reported."""
+    """Returns the last reported (step, done, total), or None."""
     try:
         step, done, total = orjson.loads((folder / _PROGRESS).read_bytes())
     except (OSError, ValueError):
@@ -30,27 +30,27 @@ def latest_progress(folder: Path) -> tuple[str, int, int] | None:
 
 
 def write_result(folder: Path, result: object) -> None:
-    """Writes the result of work that has succeeded."""
+    """Writes a successful job's result."""
     write_whole(folder / _RESULT, result)
 
 
 def read_result(folder: Path) -> Any:
-    """The result of work that has succeeded. Raises FileNotFoundError for other work."""
+    """Returns a job's result. Raises FileNotFoundError unless the job succeeded."""
     return orjson.loads((folder / _RESULT).read_bytes())
 
 
 def write_error(folder: Path, error: BaseException) -> TondoError:
-    """Writes why the work has failed. Returns it in our words."""
-    told = wrapped(error) if isinstance(error, Exception) else AppError(summary_of(error))
+    """Writes a failed job's error, and returns it as a TondoError."""
+    failure = wrapped(error) if isinstance(error, Exception) else AppError(summary_of(error))
     # A wrapped error has a class that only this process knows.
-    kind = type(told) if told is error else AppError
+    kind = type(failure) if failure is error else AppError
     folder.mkdir(parents=True, exist_ok=True)
-    write_whole(folder / _ERROR, [kind.__name__, told.what, told.hint])
-    return told
+    write_whole(folder / _ERROR, [kind.__name__, failure.what, failure.hint])
+    return failure
 
 
 def read_error(folder: Path) -> TondoError | None:
-    """Why the work has failed, if it said so."""
+    """Returns the error that a job recorded, or None."""
     try:
         return error_of(*orjson.loads((folder / _ERROR).read_bytes()))
     except (OSError, ValueError):
@@ -58,18 +58,18 @@ def read_error(folder: Path) -> TondoError | None:
 
 
 def error_of(kind: str, what: str, hint: str) -> TondoError:
-    """The error that another process has raised."""
+    """Reconstructs an error that was raised in another process."""
     kinds = {each.__name__: each for each in _below(TondoError)}
     return kinds.get(kind, AppError)(what, hint)
 
 
 def write_whole(path: Path, data: object) -> None:
-    """Writes JSON that appears as a whole, or not at all."""
+    """Writes a JSON file atomically."""
     with atomic_write(path) as temporary:
         temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
 
 def _below(kind: type[TondoError]) -> Iterator[type[TondoError]]:
-    for each in kind.__subclasses__():
-        yield each
-        yield from _below(each)
+    for subclass in kind.__subclasses__():
+        yield subclass
+        yield from _below(subclass)

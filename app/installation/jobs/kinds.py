@@ -10,7 +10,7 @@ from tondo.app.installation.jobs.records import JobKind
 
 
 class JobDescription(NamedTuple):
-    """What a kind of job runs, and what its alert is about; ``{}`` stands for its subject."""
+    """A job kind's command and alert details; ``{}`` is a placeholder for the subject."""
 
     command: str
     resource: str

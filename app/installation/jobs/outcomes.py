@@ -1,4 +1,4 @@
-"""How a background job ended, and whether a retry may succeed."""
+"""Determines a background job's outcome, and whether it is worth retrying."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from tondo.app.installation.jobs import ray_jobs
 
 _KILLS = (signal.SIGKILL, signal.SIGTERM)
 _TRANSIENT = frozenset({None, os.EX_TEMPFAIL, *(-n for n in _KILLS), *(128 + n for n in _KILLS)})
-"""Exit codes. A job has none if it never started, or if Ray lost the process that supervises it."""
+"""Retryable exit codes. None means that the job never started or Ray lost its supervisor."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """``failure`` is empty if the job succeeded.
+    """A finished job's outcome; ``failure`` is empty on success.
 
-    A ``transient`` one is a timeout, an outage or a kill. A job ``was_stopped`` by a person, or
-    together with the platform.
+    ``transient`` marks a timeout, outage or kill. ``was_stopped`` means that a user or a platform
+    shutdown stopped the job.
     """
 
     failure: str = ""
@@ -31,11 +31,11 @@ class Outcome:
 
 
 def outcome(cluster: Cluster, job: str) -> Outcome | None:
-    """How a job ended; None if it has not. Raises Unavailable if Ray does not say."""
+    """Returns a job's outcome, or None if unfinished. Raises Unavailable if the query fails."""
     failure = ray_jobs.failure(cluster, job)
     if not failure:
         return None if failure is None else Outcome()
-    what = f"the dashboard at {cluster.dashboard} failed on the job {job}"
+    what = f"request for job {job} failed at the Ray dashboard {cluster.dashboard}"
     try:
         status, body, _ = ray_jobs.ask(cluster, "GET", f"/api/jobs/{job}")
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Ray jobs: submitted with readable names, followed until they end."""
+"""Submits, polls and stops Ray jobs."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tondo.features.system.ray_internals import job_client
 _POLL_SECONDS = 0.5
 _CHORE = "chore"
 PROJECT = "project"
-"""The field in the metadata of a job that names its project."""
+"""The job metadata key for the job's project."""
 PARENT = "parent"
-"""The field in the metadata of a training or a nested job that names the job that started it."""
+"""The job metadata key for the job that started a training run or nested job."""
 CHORES = ("check", "experiment", "maintain", "materialize", "monitor", "rollout", "snapshot")
 """The kinds of the platform's background jobs, whose ids are ``KIND-SUBJECT``."""
 RESERVED = frozenset({_CHORE, PARENT, "job_submission_id"})
@@ -30,7 +30,7 @@ def chosen_id(ray_id: str) -> str:
 
 
 def client(cluster: Cluster) -> Any:
-    """Ray's job client. Raises Unavailable if the dashboard does not answer."""
+    """Ray's job client. Raises Unavailable if the dashboard is not responding."""
     import os
 
     os.environ.update(cluster.environment)
@@ -39,30 +39,34 @@ def client(cluster: Cluster) -> Any:
         return job_client(cluster.dashboard)
     except (OSError, RuntimeError) as error:
         raise Unavailable(
-            f"the dashboard at {cluster.dashboard} does not answer: {error}", "Run: tondo status"
+            f"the dashboard at {cluster.dashboard} is not responding: {error}", "Run: tondo status"
         ) from error
 
 
 @contextmanager
-def _asking(cluster: Cluster, about: str) -> Iterator[Any]:
+def _asking(cluster: Cluster, subject: str) -> Iterator[Any]:
     """Ray's job client. Raises NotFound for an unknown job, Unavailable for any other failure."""
     jobs = client(cluster)
     try:
         yield jobs
     except (OSError, RuntimeError) as error:
         if "status code 404" in str(error):  # Ray's errors have the status only in their text
-            raise NotFound(f"Ray does not know {about}", "Run: tondo status") from error
-        what = f"the dashboard at {cluster.dashboard} failed on {about}: {error}"
+            raise NotFound(f"{subject} not found in Ray", "Run: tondo status") from error
+        what = f"request for {subject} failed at the Ray dashboard {cluster.dashboard}: {error}"
         raise Unavailable(what, "Run: tondo status") from error
 
 
 def ask(cluster: Cluster, method: str, path: str, body: bytes = b"") -> tuple[int, bytes, str]:
-    """What Ray's dashboard answers to a request about jobs: status, body and media type.
+    """Sends a raw jobs request to the Ray dashboard; returns the status, body and media type.
 
     Ray's client has no public way to pass on requests, but knows where the token is.
     """
-    answer = client(cluster)._do_request(method, path, data=body)
-    return answer.status_code, answer.content, answer.headers.get("content-type", "text/plain")
+    response = client(cluster)._do_request(method, path, data=body)
+    return (
+        response.status_code,
+        response.content,
+        response.headers.get("content-type", "text/plain"),
+    )
 
 
 def submit(
@@ -83,14 +87,14 @@ def submit(
 
     priority = ["nice", "-n", str(niceness)] if niceness else []
     command = shlex.join([*priority, sys.executable, "-m", module, *arguments])
-    with _asking(cluster, f"the job {name}") as jobs:
-        submitted: str = jobs.submit_job(
+    with _asking(cluster, f"job {name}") as jobs:
+        job_id: str = jobs.submit_job(
             entrypoint=command,
             submission_id=name,
             metadata=dict(metadata) | ({_CHORE: "yes"} if niceness else {}),
             runtime_env={"env_vars": {**cluster.job_environment, **(variables or {})}},
         )
-    return submitted
+    return job_id
 
 
 def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
@@ -103,7 +107,7 @@ def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
 
 
 def _polls(cluster: Cluster, job: str) -> Iterator[None]:
-    with _asking(cluster, f"the job {job}") as jobs:
+    with _asking(cluster, f"job {job}") as jobs:
         while (state := jobs.get_job_status(job).value) not in _ENDED:
             yield
             time.sleep(_POLL_SECONDS)
@@ -112,8 +116,8 @@ def _polls(cluster: Cluster, job: str) -> Iterator[None]:
 
 
 def failure(cluster: Cluster, job: str) -> str | None:
-    """Why a job failed; "" if it succeeded, None if it has not ended."""
-    with suppress(NotFound), _asking(cluster, f"the job {job}") as jobs:
+    """Returns a job's failure message, "" if it succeeded, or None if it is unfinished."""
+    with suppress(NotFound), _asking(cluster, f"job {job}") as jobs:
         if (state := jobs.get_job_status(job).value) not in _ENDED:
             return None
         return "" if state == "SUCCEEDED" else _failed(job, state, jobs.get_job_logs(job)).what
@@ -121,8 +125,8 @@ def failure(cluster: Cluster, job: str) -> str | None:
 
 
 def stop(cluster: Cluster, job: str) -> None:
-    """Stops a job and waits for its end; does nothing if it has ended or never began."""
-    with suppress(NotFound), _asking(cluster, f"the job {job}") as jobs:
+    """Stops a job and waits for it to exit; does nothing if it has finished or does not exist."""
+    with suppress(NotFound), _asking(cluster, f"job {job}") as jobs:
         jobs.stop_job(job)
         while jobs.get_job_status(job).value not in _ENDED:
             time.sleep(_POLL_SECONDS)
@@ -130,9 +134,9 @@ def stop(cluster: Cluster, job: str) -> None:
 
 def forget(cluster: Cluster, job: str) -> None:
     """Removes the record of a job that has ended, so that its id can be used again."""
-    with suppress(NotFound), _asking(cluster, f"the job {job}") as jobs:
+    with suppress(NotFound), _asking(cluster, f"job {job}") as jobs:
         if jobs.get_job_status(job).value not in _ENDED:
-            raise Conflict(f"the job {job} is still running", "Wait until it ends.")
+            raise Conflict(f"job {job} is still running", "Wait for it to finish.")
         jobs.delete_job(job)
 
 
@@ -143,8 +147,8 @@ def running_jobs(cluster: Cluster) -> tuple[str, ...]:
 
 
 def open_jobs(cluster: Cluster) -> Mapping[str, str]:
-    """The submitted jobs that have not ended: their ids with their projects, if they name one."""
-    return {job: about.get(PROJECT, "") for job, about in open_metadata(cluster).items()}
+    """Maps each unfinished job's id to its project, or to "" if it has none."""
+    return {job: metadata.get(PROJECT, "") for job, metadata in open_metadata(cluster).items()}
 
 
 def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
@@ -154,7 +158,7 @@ def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
 
 
 def open_user_jobs(cluster: Cluster) -> list[str]:
-    """The ids of the trainings and of users' jobs that have not ended."""
+    """Returns the ids of unfinished training runs and user jobs."""
     return sorted(job for job, metadata in open_metadata(cluster).items() if _CHORE not in metadata)
 
 
@@ -172,14 +176,14 @@ def chores_started_before(cluster: Cluster, at: int) -> list[str]:
 
 def stop_chores(cluster: Cluster) -> None:
     """Stops the running chores; a later run does the rest of their work."""
-    with _asking(cluster, "its chores") as jobs:
+    with _asking(cluster, "background jobs") as jobs:
         for job in jobs.list_jobs():
             if job.status.value == "RUNNING" and _CHORE in (job.metadata or {}):
                 jobs.stop_job(job.submission_id)
 
 
 def _listed(cluster: Cluster) -> list[Any]:
-    with _asking(cluster, "its jobs") as jobs:
+    with _asking(cluster, "the job list") as jobs:
         return list(jobs.list_jobs())
 
 
@@ -193,4 +197,4 @@ def _failed(job: str, state: str, log: str) -> AppError:
     if what:
         return AppError(what, hint)
     last = lines[-1] if lines else "its log is empty"
-    return AppError(f"job {job} has {state.lower()}: {last}", f"Read its log: ray job logs {job}")
+    return AppError(f"job {job} {state.lower()}: {last}", f"Read its log: ray job logs {job}")

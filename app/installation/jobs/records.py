@@ -1,4 +1,4 @@
-"""The record of background jobs that have not succeeded yet, with one file for each."""
+"""Tracks running and failed background jobs, one file per job."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def write_record(home: Home, record: JobRecord) -> None:
 
 
 def clear_record(home: Home, kind: JobKind, subject: str = "") -> None:
-    """Notes that a job's work is done, also by hand. This ends its alert and its retries."""
+    """Marks a job's work as done, even if it was run manually, clearing its alert and retries."""
     _path(home, kind, subject).unlink(missing_ok=True)
 
 

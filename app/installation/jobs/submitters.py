@@ -1,4 +1,4 @@
-"""Whom a job acts for, and how its processes prove that to the control API.
+"""Identifies a job's submitter, and authenticates the job to the control API.
 
 A job gets a signed description of its submitter in an environment variable, which its subprocesses
 and Ray tasks inherit. The value is not a credential, so Ray may show it: the control API also wants
@@ -36,20 +36,20 @@ if TYPE_CHECKING:
     from tondo.app.installation.compose import Platform
 
 TOKEN_PREFIX = "tondo-job."
-"""How the bearer token of a job begins."""
+"""The prefix of a job's bearer token."""
 AUTOMATIONS = ("Schedule/", "Rule/")
-"""How the names of resources that start trainings begin."""
+"""Name prefixes of the resources that start training runs automatically."""
 _SEAL, _PROOF = "seal", "proof"
 JOBS_VARIABLE, _SERVE_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
 """Where Ray's job client and Serve's commands send their requests."""
 _JOB_CLIENTS = "tondo.app.installation.jobs.clients://"
 _NO_SERVE = "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
-"""Serve's commands cannot send a key. They stop at an address that is no URL, and print it."""
+"""Set as the dashboard address: Serve's CLI cannot send a key, but prints an invalid URL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Delegate(Identity):
-    """A caller with what its jobs need to act for it later.
+    """A caller's identity, plus the details that its jobs need to act on its behalf.
 
     ``groups`` are a person's groups at the identity provider. ``job`` is the Ray job that makes the
     call, if one does.
@@ -80,16 +80,18 @@ class Submitter:
     dashboard: str = ""
 
     def is_at(self, url: str) -> bool:
-        """Whether an address is that of the platform that runs the job."""
+        """Returns whether a URL points to the platform that is running the job."""
         with suppress(ValueError):
             theirs, ours = urlsplit(url), urlsplit(self.url)
-            is_near = theirs.hostname in (*LOOPBACK, ours.hostname) and theirs.port == ours.port
-            return is_near or bool(self.host and theirs.netloc == self.host)
+            is_same_server = (
+                theirs.hostname in (*LOOPBACK, ours.hostname) and theirs.port == ours.port
+            )
+            return is_same_server or bool(self.host and theirs.netloc == self.host)
         return False
 
 
 def current_submitter() -> Submitter | None:
-    """Whom this process acts for; None unless it is part of a job that has a submitter."""
+    """Returns the submitter of the job that this process belongs to, or None."""
     sealed = _sealed_submitter()
     return _decode(sealed.partition(".")[0]) if sealed else None
 
@@ -104,7 +106,7 @@ def current_job() -> str:
 
 
 def submitter_for(platform: Platform, who: Identity | None, project: str) -> Submitter | None:
-    """The submitter of work that ``who`` starts, by default whoever this process acts for.
+    """Returns the submitter for a job started by ``who``, defaulting to the current submitter.
 
     None for a user of the platform's own machine, and while access control is off. Raises
     Unauthorized if the caller's key has just been revoked.
@@ -114,7 +116,7 @@ def submitter_for(platform: Platform, who: Identity | None, project: str) -> Sub
         return inherited and replace(inherited, project=project)
     if platform.settings.http.auth == "off":
         return None
-    # The caller of a background worker has only a name and roles, and its environment the rest.
+    # In a background worker, `who` has only a name and roles; the rest is in the environment.
     origin = who if isinstance(who, Delegate) else inherited
     origin = origin if origin and origin.name == who.name else None
     created_at = None
@@ -137,7 +139,7 @@ def submitter_for(platform: Platform, who: Identity | None, project: str) -> Sub
 
 
 def variables_for(submitter: Submitter | None) -> dict[str, str]:
-    """The environment variables with which a process, and Ray's clients in it, act for somebody."""
+    """Returns the environment variables that make a process act on a submitter's behalf."""
     if submitter is None:
         return {}
     file = job_secret_file(Home(Path(submitter.home)))
@@ -159,7 +161,7 @@ def is_set_by_platform(name: str, value: object) -> bool:
 
 
 def inherited_variables() -> dict[str, str]:
-    """The variables that pass this process's submitter on to one that would not inherit them."""
+    """Returns the variables that propagate the current submitter to a non-child process."""
     sealed = _sealed_submitter()
     return {SUBMITTER_VARIABLE: sealed} if sealed else {}
 
@@ -197,7 +199,7 @@ def _sealed_submitter() -> str:
 
 @cache
 def _from_ancestors() -> str:
-    """The variable of the nearest ancestor, for a subprocess that got an environment of its own."""
+    """Reads the submitter from the nearest ancestor, for subprocesses with a clean environment."""
     with suppress(psutil.Error):
         for ancestor in psutil.Process().parents():
             with suppress(psutil.Error, OSError):  # it has ended, or belongs to another user

@@ -1,7 +1,7 @@
-"""Files that callers of the control API send, and work on them that takes minutes.
+"""Manages uploads and long-running operations for the control API.
 
-Each piece of work is a process of its own, so that it takes neither memory nor time from the API,
-and goes on if that restarts. Its folder has the request, the progress, and the result or error.
+Each operation runs in its own process, so it does not slow the API down and survives an API
+restart. Its folder holds the request, the progress, and the result or error.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from tondo.serving.errors import TooLarge
 LARGEST_FILE = 10_000_000_000
 REQUEST = "request.json"
 _SPARE = 1_000_000_000
-"""So many bytes of the disk are left for the platform itself."""
+"""Disk space reserved for the platform itself, in bytes."""
 _KEPT_S = 24 * 3_600
 _MOST, _MOST_EACH = 8, 4
-"""How many processes may work at the same time, in all and for each caller."""
+"""The maximum number of concurrent operations, in total and per caller."""
 _UNSAFE = re.compile(r"[^\w.-]+")
 _ID = re.compile(r"[0-9a-f]{32}")
 _BY, _PROCESS, _LOG, _FILE = "by", "process", "log.txt", "file"
@@ -41,83 +41,86 @@ _LONGEST_NAME, _LONGEST_PATH = 255, 2_000
 _CANCELLED = "cancelled"
 _WORKER = "tondo.app.operations.worker"
 _APART = f'"$@" >{_LOG} 2>&1 & echo $!'
-"""Starts a process that is no child of this one: Ray kills the children of a worker that ends."""
+"""Starts a detached process, because Ray kills a worker's children when the worker exits."""
 
 
 @dataclass(frozen=True, slots=True)
 class Desk:
-    """The files and the work in a folder; everybody sees only their own.
+    """Stores uploads and background operations, each visible only to the caller that owns it.
 
-    Whatever is a day old is removed.
+    Entries are removed after one day.
     """
 
     folder: Path
 
     def receive(self, by: str, name: str, first: bytes) -> str:
-        """Begins a file with the type of ``name``; returns its id. Raises Unavailable."""
+        """Starts a file upload with its first chunk; returns its id. Raises Unavailable."""
         self.tidy()
         self._check_room(len(first))
-        id, place = self._new(by)
-        file_place(place, name).write_bytes(first)
+        id, directory = self._new(by)
+        file_place(directory, name).write_bytes(first)
         return id
 
     def receive_folder(self, by: str, root: str) -> str:
-        """Begins a folder of files that keep their paths; returns its id. Raises BadInput.
+        """Starts a folder upload and returns its id. Raises BadInput.
 
         The id stands for the folder or file at the relative path ``root``.
         """
         _check_path(root)
         self.tidy()
-        id, place = self._new(by)
-        (place / _ROOT).write_text(root)
+        id, directory = self._new(by)
+        (directory / _ROOT).write_text(root)
         return id
 
     def extend(self, by: str, id: str, at: int, part: bytes) -> int:
-        """Adds a part to a file, which has ``at`` bytes so far; returns how many it has now.
+        """Appends a chunk to an upload at offset ``at``, and returns the new size.
 
-        Raises Conflict if it has another length, TooLarge, and Unavailable if the disk is full.
+        Raises Conflict if ``at`` is not the current size, TooLarge if the file exceeds the limit,
+        and Unavailable if the disk is full.
         """
         return self._append(self.file(by, id), at, part)
 
     def extend_folder(self, by: str, id: str, path: str, at: int, part: bytes) -> int:
         """Like ``extend``, for the file at a relative path in a folder. Raises BadInput too."""
-        place = self._own(by, id)
-        if not (place / _ROOT).exists():
-            raise NotFound(f"{id} is not a folder", "Begin one with POST /folders.")
+        directory = self._own(by, id)
+        if not (directory / _ROOT).exists():
+            raise NotFound(f"{id} is not a folder", "Create one with POST /folders.")
         _check_path(path)
-        if not Path(path).is_relative_to(root := (place / _ROOT).read_text()):
-            raise BadInput(f"{path} is not in {root}", f"Begin the path with {root}.")
-        file = place / _FOLDER / path
+        if not Path(path).is_relative_to(root := (directory / _ROOT).read_text()):
+            raise BadInput(f"{path} is not in {root}", f"Start the path with {root}.")
+        file = directory / _FOLDER / path
         if file.is_dir() or any(parent.is_file() for parent in file.parents):
             raise BadInput(f"{path} uses one name for a file and a folder", "Rename one of them.")
         return self._append(file, at, part)
 
-    def _append(self, file: Path, at: int, part: bytes) -> int:
+    def _append(self, file: Path, offset: int, chunk: bytes) -> int:
         size = file.stat().st_size if file.exists() else 0
-        if size != at:
-            raise Conflict(f"the file has {size:,} bytes, not {at:,}", f"Continue at byte {size}.")
-        if size + len(part) > LARGEST_FILE:
-            limit = f"Send at most {LARGEST_FILE:,} bytes in one file."
-            raise TooLarge("the file is too large", limit)
-        self._check_room(len(part))
+        if size != offset:
+            raise Conflict(
+                f"the file has {size:,} bytes, not {offset:,}", f"Continue at byte {size}."
+            )
+        if size + len(chunk) > LARGEST_FILE:
+            hint = f"Send at most {LARGEST_FILE:,} bytes in one file."
+            raise TooLarge("the file is too large", hint)
+        self._check_room(len(chunk))
         file.parent.mkdir(parents=True, exist_ok=True)
-        with file.open("ab") as end:
-            end.write(part)
-        return size + len(part)
+        with file.open("ab") as output:
+            output.write(chunk)
+        return size + len(chunk)
 
     def file(self, by: str, id: str) -> Path:
-        """The file with that id, received or made by work. Raises NotFound."""
+        """Returns the path of an uploaded file or an operation's output. Raises NotFound."""
         file = next(self._own(by, id).glob(f"{_FILE}/*"), None)
         if file is None:
-            raise NotFound(f"{id} has no file", "Work makes one only if it succeeds.")
+            raise NotFound(f"{id} has no file", "Only successful operations produce a file.")
         return file
 
     def rows(self, by: str, id: str) -> Path:
-        """The file or folder with that id. Raises NotFound."""
-        place = self._own(by, id)
-        if not (place / _ROOT).exists():
+        """Returns the path of an uploaded file or folder. Raises NotFound."""
+        directory = self._own(by, id)
+        if not (directory / _ROOT).exists():
             return self.file(by, id)
-        if not (path := place / _FOLDER / (place / _ROOT).read_text()).exists():
+        if not (path := directory / _FOLDER / (directory / _ROOT).read_text()).exists():
             raise NotFound(f"the folder {id} is empty", "Send its files first.")
         return path
 
@@ -130,14 +133,14 @@ class Desk:
         running = [(each / _BY).read_text() for each in self._folders() if self._is_running(each)]
         if len(running) >= _MOST or running.count(by) >= _MOST_EACH:
             what = f"{running.count(by)} of your operations and {len(running)} in total are running"
-            raise Unavailable(what, "Try again when one has ended.")
-        id, place = self._new(by)
-        write_whole(place / REQUEST, request)
+            raise Unavailable(what, "Try again when one of them has finished.")
+        id, directory = self._new(by)
+        write_whole(directory / REQUEST, request)
         environment = {n: value for n, value in os.environ.items() if n != "TONDO_URL"}
-        command = ["nice", "-n", "10", sys.executable, "-m", _WORKER, str(place)]
+        command = ["nice", "-n", "10", sys.executable, "-m", _WORKER, str(directory)]
         pid = subprocess.run(
             ["sh", "-c", _APART, "sh", *command],
-            cwd=place,
+            cwd=directory,
             env={**environment, "TONDO_HOME": str(home)},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -145,33 +148,33 @@ class Desk:
             check=True,
         ).stdout.decode()
         with suppress(psutil.NoSuchProcess):  # it has ended already
-            began = psutil.Process(int(pid)).create_time()
-            (place / _PROCESS).write_text(f"{int(pid)} {began}")
+            started_at = psutil.Process(int(pid)).create_time()
+            (directory / _PROCESS).write_text(f"{int(pid)} {started_at}")
         return id
 
     def result(self, by: str, id: str) -> Any:
         """The operation's result, or None while it runs. Raises its error if it failed."""
-        place = self._own(by, id)
-        if self._is_running(place):
+        directory = self._own(by, id)
+        if self._is_running(directory):
             return None
-        if error := read_error(place):
+        if error := read_error(directory):
             raise error
         try:
-            return read_result(place)
+            return read_result(directory)
         except FileNotFoundError:
             hint = "Start it again. If memory ran out, send fewer rows at once."
-            raise AppError("the work was killed, or its machine went down", hint) from None
+            raise AppError("the operation was killed, or its machine went down", hint) from None
 
     def progress(self, by: str, id: str) -> tuple[str, int, int] | None:
-        """The step that work has come to, how much of it is done, and the total."""
+        """Returns an operation's progress as (step, done, total), or None."""
         return latest_progress(self._own(by, id))
 
     def cancel(self, by: str, id: str) -> bool:
-        """Cancels work, and returns whether it was still running."""
-        place = self._own(by, id)
-        if (process := self._process(place)) is None:
+        """Cancels an operation, and returns whether it was still running."""
+        directory = self._own(by, id)
+        if (process := self._process(directory)) is None:
             return False
-        (place / _CANCELLED).touch()
+        (directory / _CANCELLED).touch()
         kill_tree(process)
         return True
 
@@ -185,64 +188,68 @@ class Desk:
             hint = "Ask an operator to free space, or try again tomorrow: old files are removed."
             raise Unavailable("the platform's disk is almost full", hint)
 
-    def _new(self, by: str) -> tuple[str, Path]:
+    def _new(self, owner: str) -> tuple[str, Path]:
         id = uuid4().hex
-        place = self.folder / id
-        place.mkdir(parents=True, mode=0o700)
-        (place / _BY).write_text(by)
-        return id, place
+        directory = self.folder / id
+        directory.mkdir(parents=True, mode=0o700)
+        (directory / _BY).write_text(owner)
+        return id, directory
 
-    def _own(self, by: str, id: str) -> Path:
-        place = self.folder / id
-        if not _ID.fullmatch(id) or not place.is_dir() or (place / _BY).read_text() != by:
-            raise NotFound(f"you have no file or work {id}", "They are removed after a day.")
-        return place
+    def _own(self, owner: str, id: str) -> Path:
+        directory = self.folder / id
+        if (
+            not _ID.fullmatch(id)
+            or not directory.is_dir()
+            or (directory / _BY).read_text() != owner
+        ):
+            raise NotFound(f"upload or operation {id} not found", "Both expire after one day.")
+        return directory
 
     def _folders(self) -> Iterator[Path]:
         return self.folder.iterdir() if self.folder.exists() else iter(())
 
-    def _is_running(self, place: Path) -> bool:
-        return self._process(place) is not None
+    def _is_running(self, directory: Path) -> bool:
+        return self._process(directory) is not None
 
-    def _process(self, place: Path) -> psutil.Process | None:
-        """The process that works there, unless it has ended."""
+    def _process(self, directory: Path) -> psutil.Process | None:
+        """Returns an operation's process, or None if it has exited."""
         try:
-            pid, _, began = (place / _PROCESS).read_text().partition(" ")
+            pid, _, started_at = (directory / _PROCESS).read_text().partition(" ")
             process = psutil.Process(int(pid))
-            is_same = process.create_time() == float(began)  # ids are given again
+            is_same = process.create_time() == float(started_at)  # pids can be reused
             return process if is_same and process.status() != psutil.STATUS_ZOMBIE else None
         except (FileNotFoundError, ValueError, psutil.NoSuchProcess):
             return None
 
     def tidy(self) -> bool:
-        """Removes what is a day old; returns whether there was anything. Others may do the same."""
-        old = [place for place in self._folders() if _age_s(place) > _KEPT_S]
-        gone = [place for place in old if not self._is_running(place)]
-        for place in gone:
-            shutil.rmtree(place, ignore_errors=True)
-        return bool(gone)
+        """Removes expired entries and returns whether there were any. Safe to run concurrently."""
+        old = [directory for directory in self._folders() if _age_s(directory) > _KEPT_S]
+        expired = [directory for directory in old if not self._is_running(directory)]
+        for directory in expired:
+            shutil.rmtree(directory, ignore_errors=True)
+        return bool(expired)
 
 
 def file_place(folder: Path, name: str) -> Path:
-    """Where the file of a folder is, under a name that messages can show."""
-    place = folder / _FILE
-    place.mkdir(exist_ok=True)
-    return place / (_UNSAFE.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE)
+    """Returns the path for an entry's file, with its name sanitized."""
+    directory = folder / _FILE
+    directory.mkdir(exist_ok=True)
+    return directory / (_UNSAFE.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE)
 
 
 def _check_path(path: str) -> None:
     """Raises BadInput unless a path stays inside its folder, and a file system can store it."""
     names = path.encode().split(b"/")
     if "\0" in path or any(name in (b"", b".", b"..") for name in names):
-        raise BadInput(f"{path!r} is not a plain relative path", "Write it like day=1/rows.csv.")
+        raise BadInput(f"{path!r} is not a plain relative path", "Use a path like day=1/rows.csv.")
     if len(path.encode()) > _LONGEST_PATH or max(map(len, names)) > _LONGEST_NAME:
         hint = f"Use at most {_LONGEST_NAME} bytes for a name, and {_LONGEST_PATH:,} for a path."
         raise BadInput("the path is too long", hint)
 
 
-def _age_s(place: Path) -> float:
+def _age_s(directory: Path) -> float:
     """The age of a folder; 0 for one that was just removed."""
     try:
-        return time.time() - place.stat().st_mtime
+        return time.time() - directory.stat().st_mtime
     except FileNotFoundError:
         return 0.0

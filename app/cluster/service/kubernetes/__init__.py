@@ -1,1 +1,1 @@
-"""Files to run Tondo on Kubernetes, written from the settings of an installation."""
+"""Generates the files for running Tondo on Kubernetes from an installation's settings."""

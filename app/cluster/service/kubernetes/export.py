@@ -1,4 +1,4 @@
-"""Writes the manifests and the recipe of the image."""
+"""Writes the Kubernetes manifests and the Dockerfile."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _MANIFESTS, _RECIPE, _VERSIONS = "tondo.yaml", "Dockerfile", "constraints.txt"
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The files, and the secrets that the cluster needs: a file of this machine for each name."""
+    """The exported files, and the local file that holds each required secret."""
 
     files: tuple[Path, ...]
     secrets: Mapping[str, str]
@@ -49,24 +49,24 @@ def export(settings: Settings, folder: Path, image: str = "tondo") -> Written:
     )  # fmt: skip
     # Models of this installation may use any package that is installed here.
     extras = {extra for module, extra in EXTRAS.items() if not is_missing(module)}
-    recipe = templates.get_template(f"{_RECIPE}.j2").render(
+    dockerfile = templates.get_template(f"{_RECIPE}.j2").render(
         python=".".join(map(str, sys.version_info[:2])),
         extras=",".join(sorted(required_extras(pods.settings) | extras)),
         home=HOME, local=LOCAL,
     )  # fmt: skip
-    texts = {_MANIFESTS: manifests, _RECIPE: recipe, _VERSIONS: "".join(_installed())}
+    contents = {_MANIFESTS: manifests, _RECIPE: dockerfile, _VERSIONS: "".join(_installed())}
     folder.mkdir(parents=True, exist_ok=True)
-    for name, text in texts.items():
+    for name, text in contents.items():
         (folder / name).write_text(text)
-    return Written(tuple(folder / name for name in texts), pods.secrets)
+    return Written(tuple(folder / name for name in contents), pods.secrets)
 
 
 @dataclass(frozen=True, slots=True)
 class HeadRedis:
-    """The Redis in which Ray's head keeps what must outlive it.
+    """The Redis server in which the Ray head persists its state.
 
-    ``address`` is as Ray takes it, ``secret`` the name of the secret with the password.
-    ``is_cache`` says that nothing else demands of this Redis to keep what it has.
+    ``address`` is in Ray's format, and ``secret`` names the secret that holds the password.
+    ``is_cache`` means that the server is otherwise only a cache, so it may be set to evict keys.
     """
 
     address: str
@@ -76,7 +76,7 @@ class HeadRedis:
 
 
 def head_redis(settings: Settings) -> HeadRedis | None:
-    """The first Redis that the settings name; None if there is none."""
+    """Returns the first Redis server configured in the settings, or None."""
     online, stream = settings.online, settings.stream
     servers = [
         (stream.log == "redis", stream.redis_url, stream.redis_password_file, "stream.redis"),
@@ -84,11 +84,11 @@ def head_redis(settings: Settings) -> HeadRedis | None:
         (True, online.cache_redis_url, online.cache_redis_password_file, "online.cache_redis"),
     ]
     for is_used, url, password_file, name in servers:
-        place = urlsplit(url)
-        if is_used and place.hostname:
+        parts = urlsplit(url)
+        if is_used and parts.hostname:
             return HeadRedis(
-                address=f"{place.scheme}://{place.hostname}:{place.port or 6379}",
-                user=place.username or "",
+                address=f"{parts.scheme}://{parts.hostname}:{parts.port or 6379}",
+                user=parts.username or "",
                 secret=f"{name}_password_file" if password_file else "",
                 is_cache=name == "online.cache_redis",
             )
@@ -96,13 +96,13 @@ def head_redis(settings: Settings) -> HeadRedis | None:
 
 
 def _pod_environment(settings: Settings) -> dict[str, str]:
-    """The variables of every pod: those of each machine, and where Tondo finds its files."""
+    """Returns a pod's environment: the node variables plus the home and settings paths."""
     files = {"TONDO_HOME": HOME, CONFIG_VARIABLE: "/etc/tondo/settings/settings.yaml"}
     return files | node_environment(settings)
 
 
 def _installed() -> Iterator[str]:
-    """The versions that are installed here, so that the image has the same."""
+    """Yields a version pin for each installed package, so the image matches this environment."""
     packages = {each.name.lower(): each.version for each in importlib.metadata.distributions()}
     for name, version in sorted(packages.items()):
         if name != "tondo" and "+" not in version:

@@ -1,4 +1,4 @@
-"""The settings of an installation as pods need them."""
+"""Adapts an installation's settings for Kubernetes pods."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tondo.app.installation.settings import (
 )
 
 HOME, SECRETS = "/var/lib/tondo", "/etc/tondo/secrets"
-"""The folder that all nodes share, and that with a file for each secret."""
+"""Mount paths for the shared home and the secret files."""
 WEBHOOK = "TONDO_ALERTS_WEBHOOK_URL"
 """This address comes from the Kubernetes secret: anyone who knows it can send alerts."""
 _NOT_FOR_PODS = ("home", "bench")
@@ -27,9 +27,9 @@ _NOT_FOR_PODS = ("home", "bench")
 
 @dataclass(frozen=True, slots=True)
 class PodSettings:
-    """Checked settings, those that differ from the defaults, and the files that hold secrets.
+    """Validated pod settings, their non-default values, and the secret files.
 
-    ``secrets`` has the file on this machine by the name of its setting.
+    ``secrets`` maps setting names to local file paths.
     """
 
     settings: Settings
@@ -38,10 +38,9 @@ class PodSettings:
 
 
 def for_pods(settings: Settings) -> PodSettings:
-    """Replaces what only this machine has.
+    """Returns the settings with machine-specific values replaced for use in pods.
 
-    Raises SettingsError for state on one disk, for a server on this machine, and for a password
-    that everybody who reads the settings would see.
+    Raises SettingsError if they use local-disk state, a loopback server or an inline password.
     """
     for problem, hint in deprecations(settings):
         raise SettingsError(problem, hint)
@@ -65,19 +64,19 @@ def _secrets(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _check(settings: Settings) -> None:
-    if lacking := lacking_for_nodes(settings):
+    if local_settings := lacking_for_nodes(settings):
         raise SettingsError(
-            f"{' and '.join(lacking)} would keep state on the disk of one pod",
-            "Set online.store and stream.log to servers.",
+            f"{' and '.join(local_settings)} would store state on a single pod's disk",
+            "Set online.store and stream.log to a server backend, such as redis.",
         )
     for name, address in _servers(settings):
         if _host(address) in LOOPBACK:
-            what = f"{name} is {address}, which pods do not reach"
-            raise SettingsError(what, "Set the address that the server has in the cluster.")
+            message = f"{name} is {address}, which pods cannot reach"
+            raise SettingsError(message, "Use the server's in-cluster address.")
 
 
 def _servers(settings: Settings) -> Iterator[tuple[str, str]]:
-    """Every address of a server that these settings use."""
+    """Yields the setting name and address of each server in use."""
     online, stream = settings.online, settings.stream
     if online.store == "cassandra":
         for point in online.cassandra_contact_points.split(","):

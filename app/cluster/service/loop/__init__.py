@@ -1,1 +1,1 @@
-"""The control loop, which connects the subjects and drives them on Ray."""
+"""The control loop, which wires the subsystems together and runs them on Ray."""

@@ -1,4 +1,4 @@
-"""Begins and ends experiments, as far as their models and layers allow it."""
+"""Starts and stops experiments as their models and layers become available."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ from tondo.serving.arms.evidence import Tally, merged
 from tondo.training.gallery import Gallery
 
 Judge = Callable[[Stored, Candidate], Verdict]
-"""Whether a deployment may serve a version."""
+"""Decides whether a deployment may serve a version."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Known:
-    """An experiment as the catalog has it."""
+    """A stored experiment with its parsed spec and progress."""
 
     stored: Stored
     spec: ExperimentSpec
@@ -60,7 +60,7 @@ class _Known:
 
 @dataclass(frozen=True, slots=True)
 class _Deployed:
-    """The deployment that serves an experiment's model, and the version that answers."""
+    """The deployment for an experiment's model, and the version it is serving."""
 
     stored: Stored
     spec: DeploymentSpec
@@ -70,7 +70,7 @@ class _Deployed:
 
 @dataclass(frozen=True, slots=True)
 class Experiments:
-    """All experiments; ``step`` may be interrupted and called again."""
+    """Reconciles all experiments. ``step`` is safe to interrupt and retry."""
 
     catalog: Catalog
     gallery: Gallery
@@ -79,38 +79,41 @@ class Experiments:
     clock: Clock
 
     def running(self) -> Mapping[str, ServedArms]:
-        """What the replicas serve for experiments, by model."""
+        """Returns the arms of running experiments, keyed by model."""
         running = [_known(stored) for stored in self.catalog.in_phase("Experiment", RUNNING)]
         return {
-            each.spec.model: served_arms(each.name, each.spec, each.course)
-            for each in running
-            if each.course.phase == RUNNING
+            experiment.spec.model: served_arms(experiment.name, experiment.spec, experiment.course)
+            for experiment in running
+            if experiment.course.phase == RUNNING
         }
 
     def step(self) -> bool:
-        """Begins and ends what is due; returns whether something has changed.
+        """Starts and stops the experiments that are due; returns whether anything changed.
 
-        An experiment that runs keeps its place, and the others wait for it.
+        Running experiments take precedence over waiting ones.
         """
         now, changed, running = self.clock.now(), False, list[_Known]()
         experiments = [_known(stored) for stored in self.catalog.list("Experiment")]
-        experiments.sort(key=lambda each: each.course.phase != RUNNING)
-        is_on = experiments and experiments[0].course.phase == RUNNING
-        replicas = (self.world.replicas() if is_on else None) or ()
-        for each in experiments:
-            before, course = each.stored.status, self._next(each, running, replicas, now)
+        experiments.sort(key=lambda experiment: experiment.course.phase != RUNNING)
+        any_running = experiments and experiments[0].course.phase == RUNNING
+        replicas = (self.world.replicas() if any_running else None) or ()
+        for experiment in experiments:
+            before, course = (
+                experiment.stored.status,
+                self._next(experiment, running, replicas, now),
+            )
             if course != course_of(before):
                 status = status_of_course(course, before, now)
-                self.catalog.set_status("Experiment", each.name, status, expect=before)
+                self.catalog.set_status("Experiment", experiment.name, status, expect=before)
                 changed = True
             if course.phase == RUNNING:
-                running.append(replace(each, course=course))
+                running.append(replace(experiment, course=course))
         return changed
 
     def _next(
-        self, each: _Known, running: list[_Known], replicas: Sequence[Replica], now: int
+        self, experiment: _Known, running: list[_Known], replicas: Sequence[Replica], now: int
     ) -> Course:
-        spec, course = each.spec, each.course
+        spec, course = experiment.spec, experiment.course
         if course.phase == STOPPED:
             return course
         if spec.stop is not None and now >= spec.stop:
@@ -118,31 +121,33 @@ class Experiments:
         try:
             deployed = self._deployed(spec.model)
             if course.phase == RUNNING:
-                evidence = _evidence(each, replicas)
-                why = _overtaken(spec, course, deployed) or harmful(each.name, spec, evidence)
-                if why:
-                    return stopped(course, why, now)
+                evidence = _evidence(experiment, replicas)
+                reason = _overtaken(spec, course, deployed) or harmful(
+                    experiment.name, spec, evidence
+                )
+                if reason:
+                    return stopped(course, reason, now)
                 return replace(course, message=_message(spec, course, deployed))
-            place = _place(each, running, now)
+            offset = _place(experiment, running, now)
             versions = tuple(self._version(arm, deployed) for arm in spec.arms)
         except TondoError as error:
             return replace(course, phase=WAITING, message=error.what, hint=error.hint)
         if versions == course.versions and (course.phase == REFUSED or now - course.ended < MINUTE):
             return course
-        return self._begun(replace(course, versions=versions, place=place), spec, deployed, now)
+        return self._begun(replace(course, versions=versions, place=offset), spec, deployed, now)
 
     def _begun(self, course: Course, spec: ExperimentSpec, deployed: _Deployed, now: int) -> Course:
-        """The experiment runs, unless one of its versions is refused."""
+        """Marks the experiment as running unless one of its versions fails validation."""
         for arm, version in zip(spec.arms, course.versions, strict=True):
             if version == deployed.serving:
                 continue
             verdict = self.judge(deployed.stored, version)
             if verdict.refused:
                 phase = WAITING if verdict.again else REFUSED
-                why = f"version {version.version} of {arm.name} was refused: {verdict.refused}"
-                return replace(course, phase=phase, ended=now, message=why, hint=verdict.hint)
-        begun = replace(course, phase=RUNNING, began=now, ended=0, hint="", adapted=())
-        return replace(begun, message=_message(spec, begun, deployed))
+                reason = f"version {version.version} of {arm.name} was refused: {verdict.refused}"
+                return replace(course, phase=phase, ended=now, message=reason, hint=verdict.hint)
+        running = replace(course, phase=RUNNING, began=now, ended=0, hint="", adapted=())
+        return replace(running, message=_message(spec, running, deployed))
 
     def _deployed(self, model: str) -> _Deployed:
         """The deployment of a model. Raises Conflict if it serves nothing yet."""
@@ -154,7 +159,10 @@ class Experiments:
         return _Deployed(stored, spec, progress, progress.serving)
 
     def _version(self, arm: ArmSpec, deployed: _Deployed) -> Candidate:
-        """The version of an arm. Raises NotFound if there is none, and Conflict if it changes."""
+        """Resolves an arm's model version.
+
+        Raises NotFound if it does not exist, and Conflict if the deployment is switching versions.
+        """
         if arm.version is None:
             target, verdict = deployed.progress.target, deployed.progress.verdict
             is_refused = verdict is not None and bool(verdict.refused)
@@ -173,7 +181,7 @@ def _known(stored: Stored) -> _Known:
 
 
 def _overtaken(spec: ExperimentSpec, course: Course, deployed: _Deployed) -> str:
-    """Which new version ends the experiment, because its arms would keep it from some units."""
+    """Returns a reason to stop if the deployment has moved to another version, else ""."""
     for arm, version in zip(spec.arms, course.versions, strict=True):
         if arm.version is None and version != deployed.serving and not spec.shadow:
             address = deployed.stored.resource.address
@@ -181,38 +189,40 @@ def _overtaken(spec: ExperimentSpec, course: Course, deployed: _Deployed) -> str
     return ""
 
 
-def _evidence(each: _Known, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
-    """What the replicas have seen of an experiment's arms."""
-    run = run_of(each.name, each.course)
-    reports = [slot.evidence for held in replicas if (slot := held.get(each.spec.model))]
+def _evidence(experiment: _Known, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
+    """Returns an experiment's per-arm tallies, merged across replicas."""
+    run = run_of(experiment.name, experiment.course)
+    reports = [
+        slot.evidence for replica in replicas if (slot := replica.get(experiment.spec.model))
+    ]
     return merged(report["arms"] for report in reports if report.get("stage") == run)
 
 
-def _place(each: _Known, running: list[_Known], now: int) -> float:
-    """The place in its layer. Raises Conflict if the experiment cannot begin yet."""
-    spec = each.spec
+def _place(experiment: _Known, running: list[_Known], now: int) -> float:
+    """Returns the experiment's offset in its layer. Raises Conflict if it cannot start yet."""
+    spec = experiment.spec
     if spec.start is not None and now < spec.start:
         raise Conflict(f"it starts at {written(spec.start)}")
     for other in running:
         if other.spec.model == spec.model:
-            hint = "It begins when that one stops, or add its arms to that one."
+            hint = "Wait for the running experiment to stop, or add these arms to it."
             raise Conflict(f"Experiment/{other.name} is running on {spec.model}", hint)
-    others = [other for other in running if other.layer == each.layer]
+    others = [other for other in running if other.layer == experiment.layer]
     ranges = [(o.course.place, o.course.place + share_of(o.spec)) for o in others]
-    place = free_place(share_of(spec), ranges)
-    if place is None:
+    offset = free_place(share_of(spec), ranges)
+    if offset is None:
         names = ", ".join(other.name for other in others)
-        hint = "Wait until one stops, or use smaller shares."
-        raise Conflict(f"layer {each.layer} has no room beside {names}", hint)
-    return place
+        hint = "Wait for one of those experiments to stop, or reduce the arms' shares."
+        raise Conflict(f"layer {experiment.layer} has too little traffic left after {names}", hint)
+    return offset
 
 
 def _message(spec: ExperimentSpec, course: Course, deployed: _Deployed) -> str:
-    """What happens to the units of a running experiment."""
+    """Returns the status message for a running experiment."""
     if deployed.progress.stage >= 0:
-        return f"pauses while {deployed.stored.resource.address} rolls out another version"
+        return f"paused while {deployed.stored.resource.address} rolls out another version"
     if spec.shadow:
-        return f"version {course.versions[1].version} scores requests, and answers none"
+        return f"version {course.versions[1].version} is scoring requests in shadow mode"
     arms = zip(spec.arms, course.versions, course.shares(spec)[-1][1], strict=True)
     return ", ".join(
         f"{a.name}: version {v.version} for {share:.3g} of all units" for a, v, share in arms

@@ -98,10 +98,10 @@ def build_plane(home: str) -> ControlPlane:
         keep(Standby(platform).update, _STANDBY_S)
     tables = PublishedTables(platform) if platform.settings.lake.catalog else None
     if tables is not None:
-        keep(tables.update, _PUBLISH_S, "tables cannot be published")
+        keep(tables.update, _PUBLISH_S, "cannot publish tables")
     levels = LevelLedger(platform.home.levels)
     if counts_at_front_door():  # in a thread, because the loop is slow while replicas are missing
-        keep(FrontDoors(platform, levels).follow, _FRONT_DOORS_S, "requests cannot be counted")
+        keep(FrontDoors(platform, levels).follow, _FRONT_DOORS_S, "cannot count requests")
     chores = _chores(platform, catalog, gallery, Outages(platform, tables), levels)
     return ControlPlane(
         catalog,
@@ -134,7 +134,10 @@ def _chores(
     platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages, levels: LevelLedger
 ) -> Chores:
     clock = platform.clock
-    upkeep, alerting = platform.settings.lake.maintain_s * SECOND, Alerting(platform, catalog)
+    maintenance_interval, alerting = (
+        platform.settings.lake.maintain_s * SECOND,
+        Alerting(platform, catalog),
+    )
     ray_jobs, needs_snapshot = RayJobs(platform), partial(_needs_snapshot, platform)
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
     monitors = Monitors(catalog, clock, partial(check_monitors, platform))
@@ -144,7 +147,7 @@ def _chores(
     return Chores(
         clock,
         {
-            "MaintainLake": (upkeep, partial(jobs.start, "maintain")),
+            "MaintainLake": (maintenance_interval, partial(jobs.start, "maintain")),
             "TakeSnapshot": (10 * MINUTE, lambda: needs_snapshot() and jobs.start("snapshot")),
             "EndLostRun": (_OFTEN, partial(end_lost_runs, platform, catalog)),
             "CheckMonitor": (_OFTEN, monitors),
@@ -186,7 +189,7 @@ def check_monitors(platform: Platform, monitors: Sequence[str]) -> bool:
 
 
 def check_served(platform: Platform, service: str) -> bool:
-    """Starts the job that recomputes served features, unless one is running; returns whether."""
+    """Starts the served-features check unless one is running; returns whether it started."""
     return RayJobs(platform).start("check", service, ["features", "check", service])
 
 
@@ -205,12 +208,12 @@ class RayJobs:
         # A team may give its own job such an id.
         if any(job.startswith(f"{kind}-") and not team for job, team in open_jobs(cluster).items()):
             return False
-        forget(cluster, name)  # Ray keeps the record of each job for ever, and reads them all
+        forget(cluster, name)  # Ray keeps the record of each job forever, and reads them all
         submit(cluster, name, [BACKGROUND, *command], {"for": subject}, niceness=10)
         return True
 
     def outcome(self, kind: str, subject: str) -> Outcome | None:
-        """How the last such job ended; None if it has not."""
+        """Returns the outcome of the latest job for a kind and subject, or None if unfinished."""
         cluster = self.platform.cluster()
         return None if cluster is None else outcome(cluster, f"{kind}-{subject}")
 
@@ -226,21 +229,21 @@ class RayMaterializations:
         return self.jobs.start("materialize", view, ["features", "materialize", view])
 
     def outcome(self, view: str) -> Outcome | None:
-        """How the last job for a view ended; None if it has not."""
+        """Returns the outcome of a view's latest job, or None if unfinished."""
         return self.jobs.outcome("materialize", view)
 
 
 def read_outcomes(clock: Clock, settings: Settings, levels: LevelLedger) -> None:
-    """Reads the replicas' counts. If they do not answer, the next reading catches up."""
+    """Records the replicas' request counts. If a poll fails, the next one catches up."""
     add_replica_counts(clock, settings, levels, counts_at_front_door())
 
 
 def add_replica_counts(
     clock: Clock, settings: Settings, levels: LevelLedger, has_front_door: bool
 ) -> bool:
-    """Adds to the ledger what only replicas can count, which is everything without HAProxy.
+    """Adds the replicas' counts to the SLO ledger; returns whether they responded.
 
-    Returns whether they answered.
+    When HAProxy counts requests, only the outcomes that it cannot see are added.
     """
     places = settings.serving.places
     reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, has_front_door)
@@ -253,12 +256,12 @@ def add_replica_counts(
     return True
 
 
-def _answer(ask: Callable[..., T], *arguments: Any) -> T | None:
-    """What Serve answers; None if it does not."""
+def _answer(function: Callable[..., T], *arguments: Any) -> T | None:
+    """Calls a Serve function and returns its result, or None if it fails."""
     try:
-        return ask(*arguments)
+        return function(*arguments)
     except Exception as error:
-        _log.info("Serve does not answer: %s", type(error).__name__)
+        _log.info("Serve is not responding: %s", type(error).__name__)
         return None
 
 
@@ -269,7 +272,7 @@ def budget_is_spent(home: Home, clock: Clock, model: str, availability: float) -
 
 
 class RayWorld:
-    """Implements World on the cluster that this process belongs to."""
+    """The cluster runtime for the Ray cluster that this process belongs to."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -279,7 +282,7 @@ class RayWorld:
         keep(self._tell_nodes)
 
     def replicas(self) -> Sequence[Replica] | None:
-        """The models that every replica serves; None if Serve does not answer."""
+        """The models that every replica serves; None if Serve is not responding."""
         replicas: Any = _answer(predictors.replica_statuses, self._places, _STATUS_SECONDS) or ()
         fields = ("serving", "digest", "ready", "reason", "evidence", "generation")
 
@@ -297,7 +300,9 @@ class RayWorld:
             publish_deployed(deployed_in(state))
             predictors.set_models(self._places, state)
         except Exception as error:
-            raise Unavailable(f"Serve does not answer: {type(error).__name__}: {error}") from error
+            raise Unavailable(
+                f"Serve is not responding: {type(error).__name__}: {error}"
+            ) from error
 
     def actors(self) -> frozenset[str]:
         """The platform's named actors that the loop starts and stops."""
@@ -308,22 +313,22 @@ class RayWorld:
         return self._workers.crowded(self.actors())
 
     def refresh_streams(self, sources: Sequence[Source]) -> None:
-        """Makes stream workers reload those of the sources that have changed."""
+        """Makes the stream workers reload any sources that have changed."""
         self._workers.refresh(sources)
 
     def apart(self) -> frozenset[str]:
-        """The addresses of the nodes with disks of their own."""
+        """Returns the addresses of nodes that do not share the home."""
         return frozenset(without_home(self._platform.home))
 
     def start(self, name: str) -> None:
-        """Starts the committer of predictions, the appender of events, a cache, or a worker."""
+        """Starts a named actor: a prediction writer, event writer, cache or stream worker."""
         root = str(self._platform.home.root)
         if name.startswith(PREDICTIONS):
-            opened = partial(open_predictions, root)
+            open_log = partial(open_predictions, root)
             address = name.removeprefix(PREDICTIONS).removeprefix(":")
             node = without_home(self._platform.home).get(address, "")
-            if node or not address:  # else it was lost a moment ago
-                start_prediction_writer(self._platform.home.spool, opened, name=name, node=node)
+            if node or not address:  # otherwise the node has just left
+                start_prediction_writer(self._platform.home.spool, open_log, name=name, node=node)
         elif name.startswith(f"{CACHE}:"):
             start_feature_cache(name, partial(build_cache, root))
         elif name == EVENTS:
@@ -341,12 +346,12 @@ class RayWorld:
 
 @dataclass(frozen=True, slots=True)
 class RayOwnReplicas:
-    """Implements OwnReplicas: a Serve application for each model with dedicated replicas."""
+    """Runs one Serve application for each model that has dedicated replicas."""
 
     platform: Platform
 
     def there(self) -> Mapping[str, Own] | None:
-        """The dedicated replicas; None if Serve does not answer, or without HAProxy as router."""
+        """Returns the dedicated replicas, or None if Serve or HAProxy is unavailable."""
         return None if haproxy_binary() is None else _answer(predictors.own_replicas)
 
     def move(self, model: str, to: Stage, needs: Needs = NOTHING) -> None:
@@ -355,10 +360,10 @@ class RayOwnReplicas:
             predictors.end_own(model)
             return
         home = str(self.platform.home.root)
-        _deploy(self.platform, home, (model,), are_asked=to == Stage.ASKED, needs=needs)
+        _deploy(self.platform, home, (model,), receives_traffic=to == Stage.ASKED, needs=needs)
 
     def work(self) -> Work | None:
-        """The work of all replicas for each model; None if Serve does not answer."""
+        """Returns each model's load across replicas, or None if Serve is not responding."""
         settings = self.platform.settings
         replicas = _answer(predictors.busy, settings.serving.places, _STATUS_SECONDS)
         if replicas is None:
@@ -370,9 +375,9 @@ class RayOwnReplicas:
 
 
 def open_predictions(home: str) -> LakePredictions:
-    """The lake for the committer of predictions, opened in its process.
+    """Opens the prediction log inside the prediction writer's process.
 
-    On a node without the home, that process also keeps the copies of its files up to date.
+    On a node that does not share the home, also keeps the local copy of the home in sync.
     """
     log_as_json(logging.getLogger("tondo"))
     platform = platform_at(Path(home))
@@ -382,7 +387,7 @@ def open_predictions(home: str) -> LakePredictions:
 
 
 def build_cache(home: str) -> OnlineReads:
-    """The cached reads of a feature-cache actor; called in its process."""
+    """Builds the cached online reader inside a feature cache actor's process."""
     log_as_json(logging.getLogger("tondo"))
     return platform_at(Path(home)).cache_actor_reads()
 
@@ -403,12 +408,12 @@ def deploy_serving(platform: Platform, cluster: Cluster) -> None:
 
 
 def spread_replicas(platform: Platform) -> bool:
-    """Replaces the replicas once a second node has come; returns whether it did."""
+    """Spreads the replicas across nodes once a second node joins; returns whether it did."""
     settings = platform.settings.serving
     is_fixed = platform.settings.fewest_replicas == settings.most_replicas > 1
     if not is_fixed or len(working_nodes()) < 2 or predictors.are_spread(settings.places):
         return False
-    _deploy(platform, str(platform.home.root), settings.places, is_awaited=False)
+    _deploy(platform, str(platform.home.root), settings.places, wait=False)
     return True
 
 
@@ -417,8 +422,8 @@ def _deploy(
     home: str,
     places: Iterable[Whose],
     *,
-    are_asked: bool = True,
-    is_awaited: bool = True,
+    receives_traffic: bool = True,
+    wait: bool = True,
     needs: Needs = NOTHING,
 ) -> None:
     settings = platform.settings.serving
@@ -426,26 +431,26 @@ def _deploy(
         predictors.deploy(
             partial(build_replica, home),
             places,
-            are_asked=are_asked,
+            are_asked=receives_traffic,
             replicas=_fewest_replicas(platform.home, platform.settings),
             max_replicas=settings.most_replicas,
             redundant_replicas=settings.redundant_replicas,
             num_cpus=settings.replica_cpus,
             max_in_flight=settings.max_in_flight,
             is_spread=len(working_nodes()) > 1,
-            is_awaited=is_awaited,
+            is_awaited=wait,
             needs=needs,
         )
     except RuntimeError as error:
         applications = serve.status().applications.values()
         messages = [d.message for each in applications for d in each.deployments.values()]
         lines = [line for message in messages for line in message.splitlines() if "Error: " in line]
-        what = f"the prediction service did not start: {lines[-1].strip() if lines else error}"
-        raise Unavailable(what, "Run tondo doctor.") from error
+        problem = f"the prediction service did not start: {lines[-1].strip() if lines else error}"
+        raise Unavailable(problem, "Run tondo doctor.") from error
 
 
 def _fewest_replicas(home: Home, settings: Settings) -> int:
-    """Important models that are already deployed need not wait for the autoscaler."""
+    """Returns the minimum replica count, raised up front if a high-tier model is deployed."""
     with suppress(DamagedData):  # the replicas report it
         state = load_state(home.serving_state)
         if state is not None and state.has_important_model:
@@ -454,7 +459,7 @@ def _fewest_replicas(home: Home, settings: Settings) -> int:
 
 
 def serving_is_up(places: Iterable[int]) -> bool:
-    """Whether the predictor's applications run."""
+    """Returns whether all predictor applications are running."""
     status, names = _answer(serve.status), [predictors.app_name(place) for place in places]
     applications = {} if status is None else status.applications
     return all(n in applications and applications[n].status == "RUNNING" for n in names)
@@ -484,9 +489,9 @@ def finish(connected: Any, places: Iterable[int], *, remove: bool) -> bool:
 
 
 def make_way(connected: Any, platform: Platform) -> None:
-    """Ends the platform's actors and dedicated replicas, so that they are started anew.
+    """Stops the platform's actors and dedicated replicas so that they are recreated.
 
-    The shared replicas answer meanwhile.
+    The shared replicas serve requests in the meantime.
     """
     finish(connected, platform.settings.serving.places, remove=False)
     _end_actors(connected)
@@ -514,7 +519,7 @@ def _end_actors(connected: Any) -> None:
 
 
 def _end_actor(connected: Any, name: str) -> None:
-    with suppress(ValueError):  # it has ended
+    with suppress(ValueError):  # already stopped
         connected.kill(connected.get_actor(name, namespace=NAMESPACE), no_restart=True)
 
 

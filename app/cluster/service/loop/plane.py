@@ -70,21 +70,21 @@ _log = logging.getLogger("tondo.control")
 
 Services = tuple[dict[str, Any], ...]
 Chores = Callable[[], Mapping[str, int]]
-"""Periodic work besides reconciling; returns how much was done, by kind."""
+"""Runs periodic tasks other than reconciliation; returns a count per task."""
 Gate = Callable[[str, int], Verdict]
-"""Whether new versions may be served, given a service and the maximum age (µs) of its check."""
+"""Decides whether to allow new versions, given a service and its check's maximum age (µs)."""
 Spent = Callable[[str, float], bool]
-"""Whether the error budget of a model is spent, given the promised availability."""
+"""Checks whether a model's error budget is exhausted, given its availability SLO."""
 FillSchemas = Callable[[Library], Library]
 
 
 @dataclass
 class ControlPlane:
-    """The logic of the control actor; every method may be interrupted and called again.
+    """The control actor's logic. Every method is safe to interrupt and retry.
 
-    ``state_file`` holds the state pushed last, which new replicas and the next plane read.
-    ``caches`` is the number of feature-cache actors. If packages are ``fetched``, replicas get them
-    by their digest, and not from a path. ``report`` gets the error of each step, or None.
+    ``state_file`` holds the last pushed state, for new replicas and restarts. ``caches`` is the
+    number of feature cache actors. If ``fetched`` is set, replicas download packages by digest
+    instead of reading a shared path. ``report`` is called after each step with its error, or None.
     """
 
     catalog: Catalog
@@ -119,24 +119,24 @@ class ControlPlane:
         return self._service.ask(command, arguments)
 
     def close(self) -> None:
-        """Releases the catalog and Gallery for the next writer."""
+        """Releases the catalog and model registry for the next writer."""
         self.catalog.close()
         if isinstance(self.gallery, SqliteGallery):
             self.gallery.close()
 
     def step(self) -> Mapping[str, int]:
-        """Acts until nothing is left to do; returns the actions done, by kind.
+        """Reconciles until no actions remain; returns the number of actions by type.
 
         A failed action does not stop the others or the chores; the first failure is raised at the
         end.
         """
-        done: Counter[str] = Counter()
+        counts: Counter[str] = Counter()
         try:
             self._scales.weigh(self.own.work, self.clock.now())
             for _ in range(_ROUNDS):
                 actions = self._actions()
-                failures = self._do_all(actions, done)
-                # A failure must not keep an experiment that does harm running.
+                failures = self._do_all(actions, counts)
+                # Harmful experiments must be stopped even if an action failed.
                 has_changed = self._experiments.step()
                 if failures:
                     raise failures[0]
@@ -148,29 +148,29 @@ class ControlPlane:
         else:
             self.report(None)
         finally:
-            done.update(self.chores())
-        return done
+            counts.update(self.chores())
+        return counts
 
-    def _do_all(self, actions: Sequence[Action], done: Counter[str]) -> list[Exception]:
-        """Does all actions; returns the failures.
+    def _do_all(self, actions: Sequence[Action], counts: Counter[str]) -> list[Exception]:
+        """Runs all actions and returns the failures.
 
-        What is to be remembered comes first, and is written together: after a restart of all
-        replicas, that is the state of thousands of deployments.
+        Progress updates run first, in one transaction, because restarting all replicas can update
+        thousands of deployments.
         """
-        kept = [action for action in actions if isinstance(action, Remember)]
+        updates = [action for action in actions if isinstance(action, Remember)]
         others = (action for action in actions if not isinstance(action, Remember))
         with self.catalog.together():
-            failures = self._do_each(kept, done)
-        return failures + self._do_each(others, done)
+            failures = self._do_each(updates, counts)
+        return failures + self._do_each(others, counts)
 
-    def _do_each(self, actions: Iterable[Action], done: Counter[str]) -> list[Exception]:
+    def _do_each(self, actions: Iterable[Action], counts: Counter[str]) -> list[Exception]:
         failures: list[Exception] = []
         for action in actions:
             try:
                 self._do(action)
-                done[type(action).__name__] += 1
+                counts[type(action).__name__] += 1
             except Exception as error:
-                done["Failure"] += 1
+                counts["Failure"] += 1
                 failures.append(error)
         return failures
 
@@ -185,7 +185,7 @@ class ControlPlane:
             deployments,
             services=services_digest(services, self._policies(observed.pushed), self._projects()),
             actors=wanted_actors(library, self.caches, self.world.apart()),
-            # Of two deployments of a model, the first by name counts.
+            # If two deployments serve one model, the first by name wins.
             own=self._scales.own({d.model: d.replicas for d in deployments[::-1]}, observed.own),
             arms=self._experiments.running(),
         )
@@ -222,14 +222,14 @@ class ControlPlane:
         """The library and the plans of its services, rebuilt only when the catalog changes."""
         stored = self.catalog.list(*DEFINITIONS)
         key = tuple((s.resource.address, s.version) for s in stored)
-        complete = self._defined is not None and self._defined[0] == key
-        if not complete or self._defined is None:
+        is_cached = self._defined is not None and self._defined[0] == key
+        if not is_cached or self._defined is None:
             replaced = self.catalog.replaced("FeatureView")
             library = self.fill_schemas(library_of((s.resource for s in stored), replaced))
             plans = tuple(_plans(library))
-            unknown = any(source.schema is None for source in library.sources())
+            lacks_schema = any(source.schema is None for source in library.sources())
             # A missing table may be created at any time, and then its services can be planned.
-            self._defined = (None if unknown else key, library, plans)
+            self._defined = (None if lacks_schema else key, library, plans)
         return self._defined[1], self._defined[2]
 
     def _do(self, action: Action) -> None:
@@ -249,7 +249,7 @@ class ControlPlane:
     def _remember(self, action: Remember) -> None:
         before = self.catalog.get("Deployment", action.deployment).status
         if progress_of(before) != action.before:
-            return  # someone gave an order meanwhile, which the next round follows
+            return  # changed concurrently by a user; the next round picks that up
         status = status_of(action.progress, self.clock.now(), before)
         self.catalog.set_status("Deployment", action.deployment, status, expect=before)
         if before.phase != status.phase:
@@ -261,7 +261,7 @@ class ControlPlane:
         verdict = self._verdict(self.catalog.get("Deployment", name), candidate)
         progress = progress_of(self.catalog.get("Deployment", name).status)
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
-        if progress.target == candidate and is_waiting:  # it was neither overtaken nor aborted
+        if progress.target == candidate and is_waiting:  # not superseded or aborted
             self._remember(Remember(name, replace(progress, verdict=verdict), progress))
 
     def _verdict(self, stored: Stored, candidate: Candidate) -> Verdict:
@@ -273,20 +273,20 @@ class ControlPlane:
         if not verdict.refused:
             verdict = self.validate(spec.family, candidate)
         if verdict.answers and spec.fallback.constant is not None:
-            what = f"it answers with {verdict.answers}, but its fallback is a constant"
-            return Verdict(what, "Name a model with such answers as the fallback.", again=True)
+            what = f"the model predicts {verdict.answers}, but its fallback is a constant"
+            return Verdict(what, "Use a fallback model with the same output type.", again=True)
         return verdict
 
     def _held(self, spec: DeploymentSpec, candidate: Candidate) -> Verdict:
-        """Refuses a version that the gates of its training held, unless it was champion by force.
+        """Rejects a version that failed its training gates, unless it was force-promoted.
 
-        Deployments without a rollout serve every version that they name.
+        The check applies only to deployments with a rollout.
         """
         if spec.rollout is None:
             return Verdict()
         version = self.gallery.get(spec.family, candidate.version)
         if is_open(self.catalog, version) and not was_champion(self.gallery, version):
-            return Verdict("its training has not ended, and its gates decide then", again=True)
+            return Verdict("its training run has not finished evaluating its gates", again=True)
         why = held(self.catalog, self.gallery, version)
         if not why:
             return Verdict()
@@ -294,31 +294,33 @@ class ControlPlane:
         return Verdict(f"its gates held it: {why}", hint)
 
     def _gated(self, spec: DeploymentSpec, serving: Candidate | None) -> Verdict:
-        """The gate's verdict on the services of the current version; a first version passes."""
-        within = spec.checked_within
-        if within is None or serving is None:
+        """Runs the consistency gate on the serving version's services; a first version passes."""
+        max_age = spec.checked_within
+        if max_age is None or serving is None:
             return Verdict()
         digest = serving.digest.partition("/")[0]
         services = {version.service for version in self.gallery.search(having("digest", digest))}
-        verdicts = (self.gate(service, within) for service in sorted(services))
+        verdicts = (self.gate(service, max_age) for service in sorted(services))
         return next((verdict for verdict in verdicts if verdict.refused), Verdict())
 
     def _push(self, action: Push) -> None:
         last = load_state(self.state_file) or DesiredState(generation=0)
         _, services = self._definitions()
         # Replicas find a package at its path, or fetch it by its digest.
-        known = {
+        by_digest = {
             model.digest: model
             for model in last.models
             if (not model.path if self.fetched else model.path and Path(model.path).exists())
         }
-        models = tuple(self._model(served, known.get(served.digest)) for served in action.models)
+        models = tuple(
+            self._model(served, by_digest.get(served.digest)) for served in action.models
+        )
         splits = tuple(served.split for served in action.models if served.split is not None)
         digest = services_digest(last.services, last.policies, last.projects)
-        same = (last.models, last.splits, digest) == (models, splits, action.services)
+        is_unchanged = (last.models, last.splits, digest) == (models, splits, action.services)
         generation, policies = last.generation + 1, self._policies(action.models)
         new = DesiredState(models, services, generation, policies, splits, self._projects())
-        state = last if same else new
+        state = last if is_unchanged else new
         # Saved before the push, so that a replica that starts now reads the new state.
         save_state(self.state_file, state)
         try:
@@ -327,13 +329,13 @@ class ControlPlane:
             _log.warning("could not push to the replicas: %s", error.what)
 
     def _bytes_of(self, digest: str) -> int:
-        """The memory that a package took when it was validated; 0 if replicas have to estimate."""
-        whole = digest.partition("/")[0]
-        versions = self.gallery.search(having("digest", whole))
+        """Returns a package's memory use in bytes, or 0 if the replicas must estimate it."""
+        root_digest = digest.partition("/")[0]
+        versions = self.gallery.search(having("digest", root_digest))
         measured = max((int(v.profile.get("resident_bytes", 0)) for v in versions), default=0)
         if measured or not self.fetched:
             return measured
-        return estimated_bytes(self.artifacts.size(whole))
+        return estimated_bytes(self.artifacts.size(root_digest))
 
     def _projects(self) -> Mapping[str, str]:
         return projects_by_subject(self.catalog.resources(*SERVED_KINDS))
@@ -346,10 +348,10 @@ class ControlPlane:
         waiting = stalled.keys() - {each.model for each in served}
         return (*policies_of(resources, waiting), *chain_policies(resources))
 
-    def _model(self, served: Served, known: DesiredModel | None) -> DesiredModel:
-        """The model to push. What is ``known`` of its package is not looked up again."""
-        digest, path = served.digest, known.path if known else ""
-        if known is None and not self.fetched:
+    def _model(self, served: Served, previous: DesiredModel | None) -> DesiredModel:
+        """Builds the model entry to push, reusing the path and size from ``previous``."""
+        digest, path = served.digest, previous.path if previous else ""
+        if previous is None and not self.fetched:
             path = str(self.artifacts.path(digest))
         return DesiredModel(
             served.model,
@@ -357,7 +359,7 @@ class ControlPlane:
             path,
             digest,
             served.arm,
-            bytes=known.bytes if known else self._bytes_of(digest),
+            bytes=previous.bytes if previous else self._bytes_of(digest),
             tier=served.tier,
         )
 
@@ -373,9 +375,9 @@ def services_digest(
 
 
 def _is_stalled(stored: Stored) -> bool:
-    """Whether a deployment has no version, or one that was refused or could not be checked.
+    """Returns whether a deployment has no version, or its version did not pass validation.
 
-    One whose version is merely being checked is about to be pushed anyway.
+    A deployment that is still validating is not stalled, since it is about to be pushed.
     """
     status = stored.status
     return status.phase == PENDING or bool((status.detail.get("verdict") or {}).get("refused"))
@@ -403,9 +405,9 @@ def _deployment(stored: Stored, projects: Mapping[str, ProjectSpec], spent: Spen
 
 
 def wanted_actors(library: Library, caches: int, apart: Collection[str] = ()) -> frozenset[str]:
-    """The names of all actors that should run: for prediction logs, caches and streams.
+    """Returns the names of the prediction log, cache and stream actors that should run.
 
-    Each of the nodes ``apart`` has a prediction log of its own.
+    Each node in ``apart`` (those without the shared home) gets its own prediction writer.
     """
     names = [name for source in library.sources() for name in stream_actors(source)]
     names += [EVENTS] if names else []
@@ -414,7 +416,7 @@ def wanted_actors(library: Library, caches: int, apart: Collection[str] = ()) ->
 
 
 def _plans(library: Library) -> list[dict[str, Any]]:
-    """The plans of all services that resolve; one whose table is missing is left out."""
+    """Returns each feature service's plan, skipping services that cannot be resolved yet."""
     plans = []
     for service in sorted(library.services(), key=lambda s: s.name):
         try:

@@ -19,14 +19,14 @@ Validator = Callable[[str, Candidate], Verdict]
 
 
 class World(Protocol):
-    """What runs, and how to change it. Every change is idempotent."""
+    """Observes and changes the cluster's replicas and actors. Every change is idempotent."""
 
     def replicas(self) -> Sequence[Replica] | None:
-        """What each replica serves, by model; None while Serve does not answer."""
+        """Returns each replica's loaded models, or None if Serve is not responding."""
         ...
 
     def push(self, state: DesiredState) -> None:
-        """Sends every replica its desired state. Raises Unavailable if Serve does not answer."""
+        """Sends the desired state to all replicas. Raises Unavailable if Serve is down."""
         ...
 
     def actors(self) -> frozenset[str]:
@@ -38,7 +38,7 @@ class World(Protocol):
         ...
 
     def refresh_streams(self, sources: Sequence[Source]) -> None:
-        """Makes stream workers reload those of the sources that have changed."""
+        """Makes stream workers reload any sources that have changed."""
         ...
 
     def apart(self) -> frozenset[str]:
@@ -50,15 +50,15 @@ class World(Protocol):
         ...
 
     def stop(self, name: str) -> None:
-        """Stops a named actor for good, if it runs."""
+        """Stops a named actor permanently, if it is running."""
         ...
 
 
 class OwnReplicas(Protocol):
-    """Dedicated replicas of single models, beside the shared ones."""
+    """Manages replicas that are dedicated to a single model."""
 
     def there(self) -> Mapping[str, Own] | None:
-        """The models that have dedicated replicas; None while Serve does not answer."""
+        """The models that have dedicated replicas; None while Serve is not responding."""
         ...
 
     def move(self, model: str, to: Stage, needs: Needs = NOTHING) -> None:
@@ -66,7 +66,7 @@ class OwnReplicas(Protocol):
         ...
 
     def work(self) -> Work | None:
-        """The busy time of each model; None while Serve does not answer."""
+        """The busy time of each model; None while Serve is not responding."""
         ...
 
 
@@ -97,10 +97,10 @@ class MemoryOwn(OwnReplicas):
 
 
 class MemoryWorld(World):
-    """A cluster in memory: replicas load every model whose digest is not in ``unloadable``.
+    """An in-memory cluster whose replicas load any model whose digest is not in ``unloadable``.
 
-    There are ``count`` of them, none answers while that is None, and the first reports ``tallies``
-    for every model with a split. Actors in ``misplaced`` are crowded until they start again.
+    Set ``count`` to None to simulate a Serve outage. The first replica reports ``tallies`` for
+    every model with a split. Actors in ``misplaced`` are reported as crowded until they restart.
     """
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class MemoryWorld(World):
     def replicas(self) -> Sequence[Replica] | None:
         if self.count is None:
             return None
-        reports = [dict(held) for held in self._held]
+        reports = [dict(replica) for replica in self._held]
         arms = {arm: asdict(tally) for arm, tally in self.tallies.items()}
         for split in self.pushes[-1].splits if self.pushes else ():
             evidence = {"stage": split.stage, "since": 0, "arms": arms}
@@ -125,18 +125,18 @@ class MemoryWorld(World):
 
     def push(self, state: DesiredState) -> None:
         if self.count is None:
-            raise Unavailable("Serve does not answer")
+            raise Unavailable("Serve is not responding")
         self.pushes.append(state)
-        for held in self._held:
+        for replica in self._held:
             slots = {}
             for model in state.models:
-                old = held.get(model.name, Slot(None, "", False))
+                old = replica.get(model.name, Slot(None, "", False))
                 slot = Slot(model.version, model.digest, True)
                 if reason := self.unloadable.get(model.digest, ""):
                     slot = Slot(old.version, old.digest, False, reason)
                 slots[model.name] = replace(slot, generation=state.generation)
-            held.clear()
-            held.update(slots)
+            replica.clear()
+            replica.update(slots)
 
     def forget(self) -> None:
         """Replaces every replica with an empty one."""
