@@ -6,13 +6,13 @@ from tondo.features.values.frozen import ByValue
 
 
 class Computed(ByValue):
-    """Base of definitions and plans by which values are computed."""
+    """Base class of the definitions and plans that compute feature values."""
 
     __slots__ = ()
 
     @property
     def fingerprint(self) -> str:
-        """Twelve hex digits for what it computes; descriptions do not change them."""
+        """A 12-digit hex hash of the computation. Descriptions do not affect it."""
         from tondo.features.definitions.fingerprint import fingerprint_of
 
         return fingerprint_of(self)

@@ -1,4 +1,4 @@
-"""Records the definitions that code creates, so that a project can be told of those it drops."""
+"""Records the definitions that user code creates, so that discarded ones can be reported."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ _FOLDER = Path(__file__).parents[1]
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Creation:
-    """A definition, and the top-level line of the module that was running when it was created.
+    """A definition and the top-level statement that created it.
 
-    ``original`` is the definition of which it is a copy, and ``is_original_bound`` says whether a
-    variable of that module held the original. ``is_internal`` means that Tondo made it.
+    ``original`` is the definition it was copied from, and ``is_original_bound`` is true if a module
+    variable held that original. ``is_internal`` is true if Tondo created the definition.
     """
 
     definition: Any

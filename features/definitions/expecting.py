@@ -1,4 +1,4 @@
-"""What people expect of the rows of a source."""
+"""Data quality rules for a source's rows."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from tondo.features.values.frozen import ByValue, FrozenMap
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Expect(ByValue):
-    """Rules for the rows of a source.
+    """Data quality rules for a source's rows.
 
-    ``rows`` has conditions over the source's columns by what they say, such as ``{"the amount is
-    positive": col("amount") > 0}``. A row for which one is false is set aside, with the reason. If
-    ``keep``, it counts all the same. A null condition is not false.
-
-    ``unique`` names a column, or a combination of columns, whose values no two events may share. A
-    stored row wins over a new one; within a load, the first to become available wins. Rows with a
-    null in these columns never break the rule.
-
-    There is an alert if more than the share ``most`` of the rows of a day is not as expected, if
-    fewer or more rows than ``daily`` come in a day, or none for longer than ``fresh`` (µs).
+    Args:
+        rows: Conditions by description, such as ``{"the amount is positive": col("amount") > 0}``.
+            A row is set aside, with the reason, if a condition is false. Null is not false.
+        keep: Whether rows that violate a rule still count toward features.
+        most: Alert if more than this fraction of a day's rows violates a rule.
+        daily: Alert if a day's row count is outside this ``(min, max)`` range.
+        fresh: Alert if no rows arrive for this long (µs).
+        unique: A column, or a combination of columns, that must be unique across events. A stored
+            row wins over a new one; within a load, the first to become available wins. Rows with
+            a null in these columns never violate the rule.
     """
 
     rows: Mapping[str, Expr] = field(default_factory=dict)
@@ -51,14 +51,16 @@ class Expect(ByValue):
             check_kind("expect=", f"rows[{name!r}]", condition, Expr)
             if uses_query_time(condition):
                 raise DefinitionError(
-                    f"expect=: {name!r} depends on the time of a request", "Compare with a column."
+                    f"expect=: {name!r} depends on the request time",
+                    "Compare with a column instead.",
                 )
         set_fields(self, fresh=checked_duration("expect=", "fresh", self.fresh, least=1))
         check_kind("expect=", "most", self.most, float | int)
         check_kind("expect=", "daily", () if self.daily is None else self.daily, tuple)
         if not 0 <= self.most < 1:
             raise DefinitionError(
-                f"expect=: {self.most} is not a share", "Use 0 to 1, such as 0.01."
+                f"expect=: {self.most} is not a valid fraction",
+                "Use a number from 0 to below 1, such as 0.01.",
             )
         if self.daily is not None and (
             len(self.daily) < 2
@@ -73,7 +75,7 @@ class Expect(ByValue):
             names = strings(self.unique)
             if not names or len(set(names)) != len(names):
                 raise DefinitionError(
-                    "expect=: unique= names no column, or one twice", "Name each column once."
+                    "expect=: unique= is empty or has a duplicate column", "List each column once."
                 )
             set_fields(self, unique=names)
 
@@ -97,18 +99,18 @@ class Expect(ByValue):
     def reasons(
         self, columns: Mapping[str, pa.Array], types: Mapping[str, DType]
     ) -> dict[int, str]:
-        """For each row that is not as expected, by its number, the first rule that it violates."""
+        """Returns the first violated rule of each failing row, by row index."""
         from tondo.features.language.compile_columns import compile_columns
 
-        found: dict[int, str] = {}
+        violations: dict[int, str] = {}
         for name, condition in self.rows.items():
-            read = {column: columns[column] for column in condition.names()}
-            count = len(next(iter((read or columns).values())))
+            inputs = {column: columns[column] for column in condition.names()}
+            count = len(next(iter((inputs or columns).values())))
             times = pa.nulls(count, pa.timestamp("us", tz="UTC"))
-            values = compile_columns(Units(types).convert(condition), types)(read, times).values
+            values = compile_columns(Units(types).convert(condition), types)(inputs, times).values
             for row in np.flatnonzero(_false(values)).tolist():
-                found.setdefault(row, f"not as expected: {name}")
-        return found
+                violations.setdefault(row, f"not as expected: {name}")
+        return violations
 
 
 def _false(values: pa.Array) -> npt.NDArray[np.bool_]:

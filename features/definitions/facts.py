@@ -1,4 +1,4 @@
-"""Facts: rows without a time, such as a table of customers, that hold until others replace them."""
+"""Facts: rows without an event time, such as a customer table, that are valid until replaced."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 
 HELD_SINCE, ARRIVED = "__held_since", "__arrived_at"
-"""The columns that Tondo adds: from when a row counts, and when it came, which is just after."""
+"""Columns that Tondo adds: the time a row becomes valid, and its (slightly later) arrival time."""
 ALWAYS = -8_520_336_000_000_000
-"""From when the first load counts, in µs: 1700 in UTC, before which some tools know no time."""
+"""The valid-from time of the first load (µs): the year 1700, as some tools reject earlier times."""
 _LASTING = ("first", "last")
 
 
 def with_times(rows: pa.Table, since: int, now: int) -> pa.Table:
-    """The rows with the columns that Tondo adds; both times are in µs."""
+    """Returns the rows with their valid-from and arrival columns set. Both times are in µs."""
     for name, time in ((HELD_SINCE, since), (ARRIVED, now + 1)):
         column = pa.repeat(pa.scalar(time, pa.timestamp("us", tz="UTC")), rows.num_rows)
         rows = rows.set_column(rows.column_names.index(name), name, column)
@@ -27,11 +27,11 @@ def with_times(rows: pa.Table, since: int, now: int) -> pa.Table:
 def check_lasting(
     view: str, source: str, aggregations: Mapping[str, Aggregation], ttl: int | None
 ) -> None:
-    """Raises DefinitionError for aggregations that need to know when something happened."""
-    what = f"has no event_time=, so its rows are facts that hold until they change, and {view}"
-    hint = f"Name the time of the rows with event_time= in {source!r}, or use last()."
+    """Raises DefinitionError if an aggregation or the TTL requires event times."""
+    problem = f"has no event_time=, so its rows are facts that hold until they change, and {view}"
+    hint = f"Set event_time= to the time column of {source!r}, or use last()."
     for name, aggregation in aggregations.items():
         if aggregation.window is not None or aggregation.kind not in _LASTING:
-            raise DefinitionError(f"source {source!r} {what}:{name} counts events", hint)
+            raise DefinitionError(f"source {source!r} {problem}:{name} counts events", hint)
     if ttl is not None:
-        raise DefinitionError(f"source {source!r} {what} has ttl=", "Leave out ttl=.")
+        raise DefinitionError(f"source {source!r} {problem} has ttl=", "Remove ttl=.")

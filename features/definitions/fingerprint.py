@@ -17,24 +17,24 @@ ABOUT = frozenset({"description", "owner", "tags", "deprecated"})
 _FORMAT = frozenset(
     {"dates", "decimal", "encoding", "optional", "read_as", "sheet", "times", "units"}
 )
-"""Fields of a source that describe how rows are written; converted once, if it has a lake table."""
+"""Source fields that describe the input format. Rows stored in the lake are converted only once."""
 _LAYOUT = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"})
 """Fields of a source that describe its storage, and do not change any feature."""
 
 
-def fingerprint_of(thing: Any) -> str:
-    """Twelve hex digits of SHA-256 over the canonical JSON of ``meaning``."""
-    return hashlib.sha256(canonical(meaning(thing))).hexdigest()[:12]
+def fingerprint_of(definition: Any) -> str:
+    """Returns the first 12 hex digits of the SHA-256 of the data that affects computed values."""
+    return hashlib.sha256(canonical(meaning(definition))).hexdigest()[:12]
 
 
 def is_meaning(view: FeatureView | RequestView, fingerprint: str) -> bool:
-    """Whether a fingerprint is the view's; while the source has no schema, any matches."""
+    """Whether the view has this fingerprint. Always true while its source has no schema."""
     is_open = isinstance(view, FeatureView) and view.source.is_open
     return is_open or view.fingerprint == fingerprint
 
 
 def covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
-    """Whether a plan has every output of another, with the same meaning."""
+    """Whether ``wide`` computes every output of ``narrow`` in the same way."""
     return _computed(narrow) <= _computed(wide)
 
 
@@ -45,10 +45,10 @@ def _computed(plan: ServicePlan) -> set[tuple[Any, ...]]:
 
 
 def meaning(thing: Any) -> Any:
-    """The data of a definition or plan that determines its values.
+    """Returns the parts of a definition or plan that determine its values.
 
-    Of a source's schema only the columns that a view reads are included, so adding a column does
-    not change the view's fingerprint.
+    Only the source columns that a view reads are included, so adding a column does not change the
+    view's fingerprint.
     """
     data = silent(to_data(thing))
     if isinstance(thing, (FeatureView, RequestView)):
@@ -63,7 +63,7 @@ def meaning(thing: Any) -> Any:
 
 
 def silent(data: Any) -> Any:
-    """Stored data without the fields in ``ABOUT``."""
+    """Returns serialized data without descriptive fields, such as the owner and tags."""
     if isinstance(data, Mapping) and data.get("is") == "lit":
         return {k: v for k, v in data.items() if k != "unit"}  # the engines read only the number
     if isinstance(data, Mapping):
@@ -73,24 +73,26 @@ def silent(data: Any) -> Any:
 
 def _source(view: FeatureView) -> Any:
     source: Source = view.source
-    without = _LAYOUT | _FORMAT if source.at is None else _LAYOUT
-    data = {k: v for k, v in silent(to_data(source)).items() if k not in without}
+    ignored = _LAYOUT | _FORMAT if source.at is None else _LAYOUT
+    data = {k: v for k, v in silent(to_data(source)).items() if k not in ignored}
     if source.before_image is None:
         del data["before_image"]  # keeps the fingerprints from before this field existed
-    read = set(view.columns_read())
+    used_columns = set(view.columns_read())
     if source.schema is not None:
-        data["schema"] = sorted([n, dtype] for n, dtype in source.schema.items() if n in read)
-    if data.pop("joins", None) and (joined := _joins(source, read)):
+        data["schema"] = sorted(
+            [n, dtype] for n, dtype in source.schema.items() if n in used_columns
+        )
+    if data.pop("joins", None) and (joined := _joins(source, used_columns)):
         data["joins"] = joined
     return data
 
 
-def _joins(source: Source, read: set[str]) -> list[Any]:
+def _joins(source: Source, used_columns: set[str]) -> list[Any]:
     """The joined features that are read, with their roles and keys."""
     joins = []
-    for one in source.joined_views:
-        features = [n for n in one.view.features if joined_column(one.role, n) in read]
+    for join in source.joined_views:
+        features = [n for n in join.view.features if joined_column(join.role, n) in used_columns]
         if features:
-            part = meaning(with_features(one.view, features))
-            joins.append([one.role, list(one.key_columns), part])
+            part = meaning(with_features(join.view, features))
+            joins.append([join.role, list(join.key_columns), part])
     return joins

@@ -18,42 +18,44 @@ from tondo.features.values.windows import hop_of
 
 
 def checked_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole, ...]:
-    """The views under their roles. Raises DefinitionError for what cannot be joined.
+    """Validates ``joins=`` and returns its views as roles. Raises DefinitionError.
 
-    ``keep`` is how long the source keeps its rows (µs).
+    ``keep`` is the source's retention period (µs).
     """
-    place = f"source {source!r}"
-    check_kind(place, "joins", joins, Sequence)
+    context = f"source {source!r}"
+    check_kind(context, "joins", joins, Sequence)
     roles = []
-    for one in joins:
-        if not isinstance(one, FeatureView | ViewRole):
+    for join in joins:
+        if not isinstance(join, FeatureView | ViewRole):
             raise DefinitionError(
-                f"{place}: joins= has a {type(one).__name__}",
+                f"{context}: joins= contains a {type(join).__name__}",
                 "Use feature views, such as joins=[prices].",
             )
-        roles.append(one if isinstance(one, ViewRole) else ViewRole(one, short_name(one.name)))
-    names = [one.role for one in roles]
+        roles.append(join if isinstance(join, ViewRole) else ViewRole(join, short_name(join.name)))
+    names = [join.role for join in roles]
     for name in names:
         if names.count(name) > 1:
             raise DefinitionError(
-                f"{place}: joins= has {name!r} twice", f"Give one another name: {name}.as_('…')."
+                f"{context}: joins= has {name!r} twice", f"Rename one of them with {name}.as_('…')."
             )
-    for one in roles:
-        if one.view.source.joins:
+    for join in roles:
+        if join.view.source.joins:
             raise DefinitionError(
-                f"{place}: {one.view.name!r} is itself computed from joined rows",
+                f"{context}: {join.view.name!r} is itself computed from joined rows",
                 "Join a view whose source has no joins=.",
             )
-        if not _outlasts(one.view, keep):
+        if not _outlasts(join.view, keep):
             raise DefinitionError(
-                f"{place}: {one.view.source.name!r} removes events that older rows are joined with",
-                "Give this source a keep= that is shorter by the longest window of the view.",
+                f"{context}: {join.view.source.name!r} deletes events that older rows "
+                "are joined with",
+                "Set this source's keep= to at most that source's keep= minus the view's longest "
+                "window.",
             )
     return tuple(roles)
 
 
 def _outlasts(view: FeatureView, keep: int | None) -> bool:
-    """Whether a view still has all events for rows that are kept for so long."""
+    """Whether the view's source retains enough events to join rows up to ``keep`` µs old."""
     if view.source.keep is None:
         return True
     windows = [each.window for each in view.aggregations.values() if each.window is not None]
@@ -62,52 +64,54 @@ def _outlasts(view: FeatureView, keep: int | None) -> bool:
 
 
 def joined_types(joins: Sequence[ViewRole]) -> dict[str, DType]:
-    """The joined columns with their types, as far as the schemas of the views are known."""
+    """Returns the types of the joined columns, skipping views that have no schema yet."""
     return {
-        joined_column(one.role, feature): dtype
-        for one in joins
-        if not one.view.source.is_open
-        for feature, dtype in one.view.dtypes().items()
+        joined_column(join.role, feature): dtype
+        for join in joins
+        if not join.view.source.is_open
+        for feature, dtype in join.view.dtypes().items()
     }
 
 
 def joined_column(role: str, feature: str) -> str:
-    """The name of the column with a feature, as in training sets."""
+    """Returns a joined feature's column name, in the format that training sets use."""
     return f"{role}__{feature}"
 
 
 def check_keys(source: Source, columns: Mapping[str, DType]) -> None:
     """Raises DefinitionError unless rows with these columns have the keys of all joined views."""
-    place = f"source {source.name!r}"
-    for one in source.joined_views:
-        for column, dtype in zip(one.key_columns, one.view.entity.types, strict=True):
+    context = f"source {source.name!r}"
+    for join in source.joined_views:
+        for column, dtype in zip(join.key_columns, join.view.entity.types, strict=True):
             actual = columns.get(column)
             if actual != dtype:
                 hint = did_you_mean(column, columns, "columns")
                 raise DefinitionError(
-                    f"{place}: to join {one.view.name!r} its rows need {column}: {dtype}, but "
+                    f"{context}: to join {join.view.name!r} its rows need {column}: {dtype}, but "
                     f"have {actual or 'no such column'}",
                     hint if actual is None else "Use the type that the entity declares.",
                 )
     for name in source.joined:
         if name in columns:
             raise DefinitionError(
-                f"{place}: {name!r} is both a column and a joined feature",
-                "Give the joined view another name with as_().",
+                f"{context}: {name!r} is both a column and a joined feature",
+                "Rename the joined view with as_().",
             )
 
 
 def join_plan(source: Source, columns: Collection[str]) -> ServicePlan | None:
-    """The plan for those columns that are joined; None if there are none."""
+    """Returns the plan for the joined features in ``columns``, or None if there are none."""
     views, outputs = [], []
-    for one in source.joined_views:
-        types = {name: joined_column(one.role, name) for name in one.view.features}
-        features = tuple(name for name, column in types.items() if column in columns)
+    for join in source.joined_views:
+        column_names = {name: joined_column(join.role, name) for name in join.view.features}
+        features = tuple(name for name, column in column_names.items() if column in columns)
         if features:
-            view = with_features(one.view, features)
-            views.append(ViewPlan.of(one.role, view, one.key_columns, features))
+            view = with_features(join.view, features)
+            views.append(ViewPlan.of(join.role, view, join.key_columns, features))
             outputs += [
-                OutputFeature(types[name], one.role, name, source.joined[types[name]])
+                OutputFeature(
+                    column_names[name], join.role, name, source.joined[column_names[name]]
+                )
                 for name in features
             ]
     if not views:
@@ -116,16 +120,16 @@ def join_plan(source: Source, columns: Collection[str]) -> ServicePlan | None:
 
 
 def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
-    """The view with only these features, and those that they are derived from."""
+    """Returns a copy of the view with only these features and their dependencies."""
     needed = needed_for(features, view.derived, view.evaluation_order())
     return replace(view, features={n: f for n, f in view.features.items() if n in needed})
 
 
 def sources_behind(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dict[str, Source]:
-    """These sources and those behind the joined columns that are read, by table."""
+    """Returns these sources and the sources of their joined columns, by table name."""
     tables: dict[str, Source] = {}
     for source, columns in sources.values():
         plan = join_plan(source, columns)
         inner = () if plan is None else (view.view.source for view in plan.views)
-        tables |= {one.table: one for one in (source, *inner)}
+        tables |= {each.table: each for each in (source, *inner)}
     return tables

@@ -36,7 +36,7 @@ _KINDS = {
 
 
 class Library:
-    """Definitions by kind and name. Adding one also adds those that it contains."""
+    """Definitions by kind and name. Adding a definition also adds its dependencies."""
 
     def __init__(self) -> None:
         self._definitions: dict[tuple[type, str], Definition] = {}
@@ -46,9 +46,9 @@ class Library:
     def from_definitions(
         cls, definitions: Iterable[Definition], earlier: Iterable[FeatureView] = ()
     ) -> Library:
-        """A library of these definitions, checked as far as their schemas are known.
+        """Builds a library and validates it as far as the known schemas allow.
 
-        ``earlier`` are former versions of views. Raises DefinitionError for the first invalid one.
+        ``earlier`` lists previous view versions. Raises DefinitionError if a definition is invalid.
         """
         library = cls()
         library.remember(*earlier)
@@ -57,15 +57,15 @@ class Library:
         return library
 
     def add(self, *definitions: Definition) -> None:
-        """Adds definitions; adding the same one again changes nothing."""
+        """Adds definitions, ignoring identical duplicates."""
         for definition in definitions:
             self.add(*_parts(definition))
             self._refuse_twin_view(definition)
             kind, name = type(definition), definition.name
-            first = self._definitions.setdefault((kind, name), definition)
-            if first is not definition and not _same_meaning(first, definition):
+            existing = self._definitions.setdefault((kind, name), definition)
+            if existing is not definition and not _same_meaning(existing, definition):
                 raise DefinitionError(
-                    f"{_KINDS[kind][0]} {name!r} is defined twice, differently",
+                    f"{_KINDS[kind][0]} {name!r} has two conflicting definitions",
                     "Rename one of them.",
                 )
 
@@ -78,10 +78,10 @@ class Library:
             )
 
     def check(self, within: Within = nullcontext) -> None:
-        """Resolves every service, and every request view that is in none. Raises DefinitionError.
+        """Resolves every service and every standalone request view. Raises DefinitionError.
 
         Request views may read roles that only their service defines, so they are checked as part
-        of it. While a schema is unknown, only names are checked. ``within`` makes the context in
+        of it. While a schema is unknown, only names are checked. ``within`` returns the context in
         which a definition is checked, for example to add its location to errors.
         """
         served: set[str] = set()
@@ -93,18 +93,18 @@ class Library:
                 with within(view):
                     self._resolve(f"request view {view.name!r}", FeatureService(view.name, [view]))
 
-    def _resolve(self, place: str, service: FeatureService) -> set[str]:
-        """Checks a service, and returns the names under which it has its views."""
+    def _resolve(self, context: str, service: FeatureService) -> set[str]:
+        """Validates a service and returns the role names of its views."""
         try:
             members = Members(self, service)
             if not members.sources_without_schema():
                 resolve(self, service)
             return set(members.by_role)
         except (BadInput, NotFound) as error:
-            raise DefinitionError(f"{place}: {error.what}", error.hint) from None
+            raise DefinitionError(f"{context}: {error.what}", error.hint) from None
 
     def with_schemas(self, schemas: Mapping[str, Mapping[str, DType]]) -> Library:
-        """The library with these schemas (by source name) for the sources that declare none.
+        """Returns a copy in which sources without a schema get one from ``schemas``, by name.
 
         Raises DefinitionError if a view does not fit its table.
         """
@@ -114,16 +114,16 @@ class Library:
         return library
 
     def remember(self, *views: FeatureView) -> None:
-        """Adds former versions of views, which can then be read as ``view@fingerprint``.
+        """Adds previous view versions, which can then be referenced as ``view@fingerprint``.
 
-        Views of other projects, which have names such as ``project/view``, can be read by these.
+        Views from other projects can also be referenced by their ``project/view`` name.
         """
         self._earlier += views
 
     def earlier_views(self) -> list[FeatureView]:
-        """The former versions of views, once each.
+        """Returns the distinct previous view versions.
 
-        Those that can no longer be computed, because their source has changed, are left out.
+        Versions that can no longer be computed because their source has changed are omitted.
         """
         sources = {source.name: source for source in self.sources()}
         views = (_on_source(view, sources.get(view.source.name)) for view in self._earlier)
@@ -137,29 +137,29 @@ class Library:
         if isinstance(definition, kind):
             return definition
         names, (singular, plural) = [each.name for each in self._all(kind)], _KINDS[kind]
-        raise NotFound(f"there is no {singular} {name!r}", did_you_mean(name, names, plural))
+        raise NotFound(f"{singular} {name!r} not found", did_you_mean(name, names, plural))
 
     def _all(self, kind: type[Kind]) -> list[Kind]:
         return [each for each in self._definitions.values() if isinstance(each, kind)]
 
     def entity(self, name: str) -> Entity:
-        """The entity of that name. Raises NotFound with a hint."""
+        """The entity with this name. Raises NotFound with a hint."""
         return self._get(Entity, name)
 
     def source(self, name: str) -> Source:
-        """The source of that name. Raises NotFound with a hint."""
+        """The source with this name. Raises NotFound with a hint."""
         return self._get(Source, name)
 
     def view(self, name: str) -> FeatureView:
-        """The feature view of that name. Raises NotFound with a hint."""
+        """The feature view with this name. Raises NotFound with a hint."""
         return self._get(FeatureView, name)
 
     def request_view(self, name: str) -> RequestView:
-        """The request view of that name. Raises NotFound with a hint."""
+        """The request view with this name. Raises NotFound with a hint."""
         return self._get(RequestView, name)
 
     def service(self, name: str) -> FeatureService:
-        """The feature service of that name. Raises NotFound with a hint."""
+        """The feature service with this name. Raises NotFound with a hint."""
         if (FeatureService, name) not in self._definitions and self._names_a_view(name):
             raise NotFound(
                 f"{name!r} is a view, not a feature service",
@@ -171,7 +171,7 @@ class Library:
         return any((kind, name) in self._definitions for kind in (FeatureView, RequestView))
 
     def any_view(self, name: str) -> FeatureView | RequestView:
-        """The feature view or request view of that name. Raises NotFound with a hint."""
+        """The feature view or request view with this name. Raises NotFound with a hint."""
         for kind in (FeatureView, RequestView):
             view = self._definitions.get((kind, name))
             if isinstance(view, (FeatureView, RequestView)):
@@ -180,12 +180,12 @@ class Library:
             if earlier.name == name:
                 return earlier
         names = [each.name for kind in (self.views(), self.request_views()) for each in kind]
-        raise NotFound(f"there is no view {name!r}", did_you_mean(name, names, "views"))
+        raise NotFound(f"view {name!r} not found", did_you_mean(name, names, "views"))
 
     def meaning(self, name: str, fingerprint: str) -> FeatureView | RequestView:
-        """The version of a view with this fingerprint. Raises NotFound with the known ones.
+        """Returns the view version with this fingerprint. Raises NotFound.
 
-        While its source has no schema, fingerprints cannot be compared, so any matches.
+        Any fingerprint matches while the view's source has no schema.
         """
         versions: list[FeatureView | RequestView] = []
         versions += [view for view in self.earlier_views() if view.name == name]
@@ -196,7 +196,7 @@ class Library:
                 return version
         fingerprints = ", ".join(version.fingerprint for version in versions)
         raise NotFound(
-            f"{name}@{fingerprint} is not known", f"Known fingerprints of {name}: {fingerprints}."
+            f"{name}@{fingerprint} not found", f"Known fingerprints of {name}: {fingerprints}."
         )
 
     def entities(self) -> list[Entity]:
@@ -220,13 +220,13 @@ class Library:
         return self._all(FeatureService)
 
     def definitions(self) -> list[Definition]:
-        """Everything, in the order in which it was added."""
+        """All definitions, in insertion order."""
         return list(self._definitions.values())
 
 
 def _parts(definition: Definition) -> list[Definition]:
     if isinstance(definition, Source):
-        return [one.view for one in definition.joined_views]
+        return [join.view for join in definition.joined_views]
     if isinstance(definition, FeatureView):
         return [definition.entity, definition.source]
     if isinstance(definition, FeatureService):
@@ -236,31 +236,35 @@ def _parts(definition: Definition) -> list[Definition]:
 
 
 def _same_meaning(a: Definition, b: Definition) -> bool:
-    one, other = to_data(a), to_data(b)
-    return bool(one == other or silent(one) == silent(other))
+    a_data, b_data = to_data(a), to_data(b)
+    return bool(a_data == b_data or silent(a_data) == silent(b_data))
 
 
-def _with_schema(thing: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
+def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
     """The definition or member of a service, with a schema for each source that has none."""
-    if isinstance(thing, Source):
-        if thing.joins:
-            thing = replace(thing, joins=[_with_schema(one, schemas) for one in thing.joins])
-        is_missing = thing.schema is None and thing.name in schemas
-        return thing.with_schema(schemas[thing.name]) if is_missing else thing
-    if isinstance(thing, FeatureView):
-        source = _with_schema(thing.source, schemas)
-        return thing if source is thing.source else replace(thing, source=source)
-    if isinstance(thing, ViewRole):
-        return replace(thing, view=_with_schema(thing.view, schemas))
-    if isinstance(thing, FeatureService):
-        return replace(thing, views=[_with_schema(member, schemas) for member in thing.views])
-    return thing
+    if isinstance(definition, Source):
+        if definition.joins:
+            definition = replace(
+                definition, joins=[_with_schema(join, schemas) for join in definition.joins]
+            )
+        is_missing = definition.schema is None and definition.name in schemas
+        return definition.with_schema(schemas[definition.name]) if is_missing else definition
+    if isinstance(definition, FeatureView):
+        source = _with_schema(definition.source, schemas)
+        return definition if source is definition.source else replace(definition, source=source)
+    if isinstance(definition, ViewRole):
+        return replace(definition, view=_with_schema(definition.view, schemas))
+    if isinstance(definition, FeatureService):
+        return replace(
+            definition, views=[_with_schema(member, schemas) for member in definition.views]
+        )
+    return definition
 
 
 def _on_source(view: FeatureView, source: Definition | None) -> FeatureView | None:
-    """The view on the current version of its source; None if that changes its values.
+    """Rebinds a view to its current source. Returns None if that would change its values.
 
-    It keeps the meaning of the features that its rows are joined with.
+    The view retains its original joins.
     """
     if not isinstance(source, Source):
         return None
@@ -274,7 +278,7 @@ def _on_source(view: FeatureView, source: Definition | None) -> FeatureView | No
 
 
 def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
-    """The plan for a service, the name of one, or references such as ``view:feature,view:*``.
+    """Returns the plan for a service, a service name, or refs such as ``view:feature,view:*``.
 
     Raises BadInput for an invalid reference, NotFound for an unknown name or fingerprint, and
     DefinitionError for definitions that do not fit together.

@@ -36,7 +36,7 @@ class OutputFeature(ByValue):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ViewPlan(ByValue):
-    """A view under a role: what to aggregate, then what to derive, in this order.
+    """The plan for one view under a role: its aggregations, then its derived features in order.
 
     ``key_columns`` are the spine's or request's columns, one for each key of the entity.
     ``features`` are those needed outside the view: as outputs, or by a request view. ``dtypes`` has
@@ -55,7 +55,7 @@ class ViewPlan(ByValue):
     def of(
         cls, role: str, view: FeatureView, key_columns: tuple[str, ...], features: tuple[str, ...]
     ) -> ViewPlan:
-        """The plan for some features of a view, with everything that they are derived from."""
+        """Builds the plan for these features of a view, including their dependencies."""
         order = view.evaluation_order()
         needed = needed_for(features, view.derived, order)
         aggregations = {n: a for n, a in view.aggregations.items() if n in needed}
@@ -64,14 +64,14 @@ class ViewPlan(ByValue):
 
     @property
     def schema(self) -> dict[str, DType]:
-        """The types of what derived expressions read, by ``@feature``."""
+        """The input types for derived expressions, keyed by ``@feature``."""
         return {f"@{name}": dtype for name, dtype in self.dtypes.items()}
 
     @property
     def source_columns(self) -> tuple[str, ...]:
-        """The columns of the source that this plan reads, once each."""
-        read = self.view.columns_read(self.aggregations)
-        return tuple(dict.fromkeys((*read, *self.view.source.deciding_columns(read))))
+        """The distinct source columns that this plan reads."""
+        columns = self.view.columns_read(self.aggregations)
+        return tuple(dict.fromkeys((*columns, *self.view.source.deciding_columns(columns))))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -95,7 +95,7 @@ class RequestPlan(ByValue):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ServicePlan(Computed):
-    """Everything that an engine needs to answer a request or to join a spine.
+    """Everything that an engine needs to serve a request or to join a spine.
 
     ``requests`` are ordered so that each reads only stored features and earlier requests.
     ``unread`` are key columns that a request must have although no view of the plan reads them.
@@ -113,18 +113,18 @@ class ServicePlan(Computed):
     unread: Mapping[str, DType] = field(default_factory=FrozenMap)
 
     def views_of(self, source: str) -> list[ViewPlan]:
-        """The views of a source."""
+        """Returns the view plans that read from a source."""
         return [view for view in self.views if view.view.source.name == source]
 
     @property
     def key_columns(self) -> dict[str, DType]:
         """The key columns that a request or spine must have, with their types."""
-        read = {
+        columns = {
             column: dtype
             for plan in self.views
             for column, dtype in zip(plan.key_columns, plan.view.entity.types, strict=True)
         }
-        return {**read, **self.unread}
+        return {**columns, **self.unread}
 
     @property
     def request_columns(self) -> dict[str, DType]:
@@ -133,7 +133,7 @@ class ServicePlan(Computed):
 
 
 def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
-    """The plan for these output columns only. Its requests have the same keys and fields."""
+    """Narrows a plan to these output columns, with the same required keys and request fields."""
     outputs = tuple(output for output in plan.outputs if output.column in columns)
     needed = {output.ref for output in outputs}
     requests: list[RequestPlan] = []
@@ -161,9 +161,9 @@ def _view(plan: ViewPlan, needed: Collection[str]) -> ViewPlan:
 def _request(plan: RequestPlan, needed: Collection[str]) -> RequestPlan:
     features = tuple(name for name in plan.features if f"{plan.view.name}:{name}" in needed)
     derived = dict(plan.derived)
-    kept = needed_for(features, derived, tuple(derived))
+    required = needed_for(features, derived, tuple(derived))
     return replace(
         plan,
         features=features,
-        derived=tuple((name, expr) for name, expr in plan.derived if name in kept),
+        derived=tuple((name, expr) for name, expr in plan.derived if name in required),
     )

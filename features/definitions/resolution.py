@@ -40,7 +40,7 @@ Features = dict[str, dict[str, None]]
 
 
 def service_of(library: Library, refs: str | FeatureService) -> FeatureService:
-    """The service itself, the one of that name, or an ad-hoc one for ``view:feature,view:*``."""
+    """Returns the service for a service object, a name, or refs such as ``view:feature,view:*``."""
     if isinstance(refs, FeatureService):
         return refs
     parts = tuple(part.strip() for part in refs.split(","))
@@ -48,13 +48,14 @@ def service_of(library: Library, refs: str | FeatureService) -> FeatureService:
         return FeatureService("refs", parts)
     if len(parts) > 1:
         raise BadInput(
-            f"{refs!r} has no feature references", "Write view:feature,view:* or one service."
+            f"{refs!r} has no feature references",
+            "Pass view:feature,view:* or a single service name.",
         )
     return library.service(parts[0])
 
 
 def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
-    """The plan of a service whose sources all have a schema."""
+    """Builds a service's plan. All of its sources must have a schema."""
     members = Members(library, service)
     views = tuple(members.view_plans())
     requests = _request_plans(members, views)
@@ -85,7 +86,7 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
 
 
 class Members:
-    """The views of a service by role, with the features that are ``outputs`` and all ``needed``.
+    """A service's views by role, with its ``outputs`` and all ``needed`` features.
 
     ``needed`` includes the features that request views read. The constructor checks every name and
     raises BadInput, NotFound or DefinitionError.
@@ -93,7 +94,7 @@ class Members:
 
     def __init__(self, library: Library, service: FeatureService) -> None:
         self._library = library
-        self._place = f"service {service.name!r}"
+        self._context = f"service {service.name!r}"
         self.by_role: dict[str, Member] = {}
         self.outputs: Features = {}
         self.needed: Features = {}
@@ -105,13 +106,13 @@ class Members:
         self._follow_references()
 
     def _add(self, role: str, member: Member) -> Member:
-        first = self.by_role.setdefault(role, member)
-        if first != member:
+        existing = self.by_role.setdefault(role, member)
+        if existing != member:
             raise DefinitionError(
-                f"{self._place}: {role!r} is the name of two different views",
+                f"{self._context}: {role!r} is the name of two different views",
                 "Give one of them another role with as_().",
             )
-        return first
+        return existing
 
     def _add_outputs(self, member: ServiceMember) -> None:
         if isinstance(member, str):
@@ -138,7 +139,7 @@ class Members:
             raise NotFound(f"{role} has no feature {feature!r}", hint)
 
     def _find(self, address: str) -> tuple[str, Member]:
-        """The role and view behind ``name`` or ``name@fingerprint``."""
+        """Looks up the role and view for ``name`` or ``name@fingerprint``."""
         name, _, pin = address.partition("@")
         role = short_name(name)
         member = self.by_role.get(role)
@@ -150,7 +151,7 @@ class Members:
         if pin and not is_meaning(view, pin):
             self._library.meaning(view.name, pin)
             raise DefinitionError(
-                f"{self._place}: {name!r} is {name}@{view.fingerprint} as well as {address}",
+                f"{self._context}: {name!r} refers to both {name}@{view.fingerprint} and {address}",
                 f"Give the current version another role: {name}.as_('…').",
             )
         return role, member
@@ -160,22 +161,22 @@ class Members:
         pending = [(role, name) for role, features in self.outputs.items() for name in features]
         seen = set(pending)
         while pending:
-            for read in self._reads(*pending.pop()):
-                if read not in seen:
-                    seen.add(read)
-                    pending.append(read)
+            for ref in self._reads(*pending.pop()):
+                if ref not in seen:
+                    seen.add(ref)
+                    pending.append(ref)
 
     def _reads(self, role: str, feature: str) -> Iterator[tuple[str, str]]:
         member = self.by_role[role]
         if isinstance(member, ViewRole):
             return
-        for read in read_features(member.features[feature]):
-            yield self._reference(role, feature, read)
+        for ref in read_features(member.features[feature]):
+            yield self._reference(role, feature, ref)
 
-    def _reference(self, role: str, feature: str, read: str) -> tuple[str, str]:
-        address, colon, name = read.rpartition(":")
+    def _reference(self, role: str, feature: str, ref: str) -> tuple[str, str]:
+        address, colon, name = ref.rpartition(":")
         if not colon:
-            return role, read
+            return role, ref
         try:
             other, member = self._find(address)
             self._check_feature(other, member, name)
@@ -192,7 +193,7 @@ class Members:
                 yield ViewPlan.of(role, member.view, member.key_columns, features)
 
     def request_views(self) -> dict[str, RequestView]:
-        """The request views, each after those it reads. Raises DefinitionError for a cycle."""
+        """Returns the request views in dependency order. Raises DefinitionError for a cycle."""
         order: dict[str, RequestView] = {}
         for role, member in self.by_role.items():
             if isinstance(member, RequestView) and role in self.needed:
@@ -205,12 +206,12 @@ class Members:
             return
         if role in path:
             raise DefinitionError(
-                f"{self._place}: request views depend on each other: {' → '.join((*path, role))}",
+                f"{self._context}: request views depend on each other: {' → '.join((*path, role))}",
                 "Move the shared feature into a view of its own.",
             )
-        for read in chain(*map(read_features, member.features.values())):
-            if ":" in read:
-                self._visit(_role(read), (*path, role), order)
+        for ref in chain(*map(read_features, member.features.values())):
+            if ":" in ref:
+                self._visit(_role(ref), (*path, role), order)
         order[role] = member
 
     def sources_without_schema(self) -> list[str]:
@@ -220,7 +221,7 @@ class Members:
 
 
 def _with_role(member: FeatureView | ViewRole | RequestView) -> tuple[str, Member]:
-    """A member under its role: by default the name that its project writes."""
+    """Returns a member with its role, which defaults to its name without the project prefix."""
     if isinstance(member, ViewRole):
         return member.role, member
     role = short_name(member.name)
@@ -247,7 +248,7 @@ def _request_plans(members: Members, views: Sequence[ViewPlan]) -> tuple[Request
 
 
 def over_outputs(plan: ServicePlan, expr: Expr) -> Expr:
-    """An expression over a plan's output columns, with its durations in their units.
+    """Converts the durations in an expression to the units of the output columns it reads.
 
     Raises DefinitionError if a unit is unclear.
     """
@@ -264,7 +265,7 @@ def over_outputs(plan: ServicePlan, expr: Expr) -> Expr:
 
 
 def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
-    """What the features of these views measure, by ``role:feature``."""
+    """Returns the quantity that each feature measures, by ``role:feature``."""
     quantities: dict[str, Quantity] = {}
     for plan in views:
         features = feature_quantities(plan.view)
@@ -275,13 +276,13 @@ def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
 def _with_units(
     view: RequestView, features: tuple[str, ...], quantities: dict[str, Quantity]
 ) -> RequestView:
-    """The view with its durations in the units of the other views' features that they meet.
+    """Converts a view's durations to the units of the features they are combined with.
 
-    Adds its own features to ``quantities``.
+    Also adds the view's features to ``quantities``.
     """
     order = view.evaluation_order()
-    reads = {read for expr in view.features.values() for read in read_features(expr) if ":" in read}
-    names = {read: f"{_role(read)}:{read.rpartition(':')[2]}" for read in reads}
+    reads = {ref for expr in view.features.values() for ref in read_features(expr) if ":" in ref}
+    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in reads}
     units = Units(view.request, {r: quantities[n] for r, n in names.items() if n in quantities})
     converted = units.convert_all(view.name, view.features, order)
     quantities |= {f"{view.name}:{name}": units.features[name] for name in features}
@@ -304,27 +305,27 @@ def _request_plan(
 
 
 def _unpinned(expr: Expr) -> Expr:
-    """The expression with ``role:feature`` for ``view@fingerprint:feature``, already checked."""
-    external = [read for read in read_features(expr) if ":" in read]
-    names = {read: f"{_role(read)}:{read.rpartition(':')[2]}" for read in external}
+    """Replaces validated ``view@fingerprint:feature`` references with ``role:feature``."""
+    external = [ref for ref in read_features(expr) if ":" in ref]
+    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in external}
     return renamed_refs(expr, names) if any(a != b for a, b in names.items()) else expr
 
 
-def _role(read: str) -> str:
+def _role(ref: str) -> str:
     """The role of the view in ``view@fingerprint:feature``."""
-    return short_name(read.partition(":")[0].partition("@")[0])
+    return short_name(ref.partition(":")[0].partition("@")[0])
 
 
 def _checked_defaults(service: FeatureService, dtypes: Mapping[str, DType]) -> FrozenMap[Any]:
-    place = f"service {service.name!r}: default of"
+    context = f"service {service.name!r}: default of"
     for ref in service.defaults:
         if ref not in dtypes:
             raise DefinitionError(
-                f"{place} {ref!r}: it has no such feature", did_you_mean(ref, dtypes, "features")
+                f"{context} {ref!r}: feature not found", did_you_mean(ref, dtypes, "features")
             )
     try:
         values = {
-            r: checked_value(f"{place} {r}", v, dtypes[r]) for r, v in service.defaults.items()
+            r: checked_value(f"{context} {r}", v, dtypes[r]) for r, v in service.defaults.items()
         }
     except BadInput as error:
         raise DefinitionError(error.what, error.hint) from None

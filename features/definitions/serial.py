@@ -33,21 +33,21 @@ _OPTIONAL = frozenset(
 _PLAIN_MAPS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATIONS = frozenset({"fresh", "keep", "lag", "lateness", "max_staleness", "ttl"})
-"""Stored as µs, so they are not refused for lacking a unit as a new bare number would be."""
+"""Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 
 
-def to_data(thing: Any) -> Any:
-    """The definition, expression or plan as JSON-compatible data."""
-    form = _FORMS.get(type(thing))
+def to_data(obj: Any) -> Any:
+    """Serializes a definition, expression or plan to JSON-compatible data."""
+    form = _FORMS.get(type(obj))
     if form is None:
-        return int(thing) if type(thing) is BareNumber else thing
-    values = {name: getattr(thing, attribute) for name, attribute in form.fields.items()}
+        return int(obj) if type(obj) is BareNumber else obj
+    values = {name: getattr(obj, attribute) for name, attribute in form.fields.items()}
     data = {name: _stored(name, value) for name, value in values.items()}
     return {"is": form.name} | {n: part for n, part in data.items() if part or n not in _OPTIONAL}
 
 
 def from_data(data: Any) -> Any:
-    """The object from which ``to_data`` made the data. Raises DamagedData for other data."""
+    """Deserializes the output of ``to_data``. Raises DamagedData for any other data."""
     if not isinstance(data, Mapping):
         return data
     try:
@@ -55,7 +55,7 @@ def from_data(data: Any) -> Any:
         parts = {name: data[name] for name in form.fields if name in data}  # old data lacks some
         return form.make(**{name: _restored(name, part, form) for name, part in parts.items()})
     except (KeyError, TypeError) as error:
-        raise DamagedData(f"this is not a stored definition: {error}") from error
+        raise DamagedData(f"the data is not a stored definition: {error}") from error
 
 
 def canonical(data: Any) -> bytes:
@@ -108,7 +108,7 @@ def _unscalar(value: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class _Form:
-    """How the objects of a class are stored.
+    """The serialization format of a class.
 
     ``fields`` maps the stored names, which are also the arguments of ``make``, to attributes.
     ``maps`` are the fields that are mappings.
@@ -121,7 +121,7 @@ class _Form:
 
 
 def _form(name: str, kind: type, *maps: str) -> _Form:
-    """The form of a class whose fields are stored under their own names."""
+    """Returns the format for a class whose fields are stored under their attribute names."""
     return _Form(name, kind, {part.name: part.name for part in fields(kind) if part.init}, maps)
 
 

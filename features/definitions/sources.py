@@ -33,19 +33,25 @@ if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, ViewRole
 
 DEAD_LETTERS = "_dead_letters"
-"""What the name of the table with a source's refused rows ends with."""
+"""The name suffix of the table that holds a source's rejected rows."""
 APPENDED = "__appended_at"
 """The default ``available_at`` of a streamed source: when the log appended an event."""
 _ADDED = frozenset({APPENDED, HELD_SINCE, ARRIVED})
-"""The columns that no row brings along."""
+"""Columns that Tondo adds, which input rows do not contain."""
 _OF_EVENTS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Entity(ByValue):
-    """What features describe, such as a customer; identified by one or more key columns.
+    """The object that features describe, such as a customer.
 
-    ``keys`` and ``types`` are the key columns and their logical types, always as tuples.
+    For example, ``Entity("customer", key="customer_id", type=int)``. The ``keys`` and ``types``
+    attributes hold the key columns and their logical types, always as tuples.
+
+    Args:
+        name: The entity's name.
+        key: The key column, or a list of columns for a composite key.
+        type: The type of all key columns, or a list with one type per column.
     """
 
     name: str
@@ -59,63 +65,69 @@ class Entity(ByValue):
 
     def __post_init__(self) -> None:
         checked_name("entity", self.name)
-        place = f"entity {self.name!r}"
-        check_texts(place, description=self.description, owner=self.owner)
-        keys = tuple(checked_column(place, key) for key in strings(self.key))
-        several = isinstance(self.type, (tuple, list))
-        types = tuple(dtype_of(t) for t in (self.type if several else [self.type] * len(keys)))
+        context = f"entity {self.name!r}"
+        check_texts(context, description=self.description, owner=self.owner)
+        keys = tuple(checked_column(context, key) for key in strings(self.key))
+        has_type_list = isinstance(self.type, (tuple, list))
+        types = tuple(
+            dtype_of(t) for t in (self.type if has_type_list else [self.type] * len(keys))
+        )
         set_fields(self, keys=keys, types=types, tags=strings(self.tags))
         self._check_keys()
         record(self)
 
     def _check_keys(self) -> None:
-        place = f"entity {self.name!r}"
+        context = f"entity {self.name!r}"
         if not self.keys or len(set(self.keys)) != len(self.keys):
             raise DefinitionError(
-                f"{place} has no key column, or has one twice", "Name each key column once."
+                f"{context} has no key column or a duplicate one", "List each key column once."
             )
         if len(self.keys) != len(self.types):
             raise DefinitionError(
-                f"{place} has {len(self.keys)} key columns and {len(self.types)} types",
-                "Give one type for each key column.",
+                f"{context} has {len(self.keys)} key columns and {len(self.types)} types",
+                "Pass one type for each key column.",
             )
         if "float" in self.types:
-            raise DefinitionError(f"{place} has a float key", "Use int or str; NaN never matches.")
+            raise DefinitionError(
+                f"{context} has a float key", "Use int or str; NaN never matches."
+            )
         if any("<" in dtype for dtype in self.types):
-            raise DefinitionError(f"{place} has a list as its key", "Use single values.")
+            raise DefinitionError(f"{context} has a list as its key", "Use a scalar type.")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Source(ByValue):
-    """Where events come from: a lake table, and optionally a stream of the same rows.
+    """A source of events: a table and, optionally, a stream of the same rows.
 
-    Instead of a lake table, a source can have a table outside, which is read in place: with ``at``,
-    such as ``at=Delta("s3://bucket/trips")``. Its ``table`` is then that address.
-
-    ``event_time`` and ``available_at`` name time columns. ``sequence`` names a column that orders
-    events with equal times; rows with the same ``event_id``, one column or several, are one event.
-    By default an event is available from its event time on; with a stream, from the time at which
-    the log appended it, which has a column of its own. An event is late iff available_at -
-    event_time exceeds ``lateness`` (µs). A stream can be a topic that others write, such as
-    ``stream="kafka://broker:9092/orders"``, which is then in ``topic``. Without ``event_time`` the
-    rows are facts: those of the first load have always held, and later ones hold from their arrival
-    on.
-
-    ``before_image`` names a bool column. It is true for a row that cancels an earlier one: the old
-    row of an update or delete. ``keep`` is how long rows stay in the lake after their event time,
-    in µs; None means for ever.
-
-    ``expect`` has rules for the rows: an Expect, or its conditions by name.
-
-    ``joins`` are views of other entities. Each row has their features as of when it became known,
-    in columns such as ``prices__price``, which views can aggregate (``joined`` has their types).
-
-    ``times``, ``dates``, ``decimal`` and ``encoding`` say how rows are written, where the data does
-    not: the zone of times without one (Europe/Berlin), whether 01/02/2025 is day-first or
-    month-first, the decimal sign, and the encoding of text files. ``sheet`` is the sheet of
-    workbooks. ``units`` has the sign beside the numbers of a column, such as ``{"amount": "$"}``.
-    ``read_as`` has texts that stand for others or for null, such as ``{"city": {"PARIS": "Paris",
-    "?": None}}``. ``optional`` lists columns that a file may lack.
+    Args:
+        name: The source's name.
+        table: The lake table. With ``at``, it is set to the external table's address.
+        event_time: The column with each event's time. Without it, the rows are facts: rows of
+            the first load are valid for all time, and later rows from their arrival.
+        stream: A stream name, or an external topic such as ``"kafka://broker:9092/orders"``,
+            which is then stored in ``topic``.
+        available_at: The column with the time each event became known. Defaults to the event
+            time or, with a stream, to an added column with the log's append time.
+        schema: Column types by name. Defaults to the table's schema.
+        sequence: A column that orders events with equal times.
+        event_id: The column or columns that identify an event. Duplicates count once.
+        lateness: An event is late if ``available_at - event_time`` exceeds this duration (µs).
+        before_image: A bool column that is true for a row that cancels an earlier row, that is,
+            the old row of an update or delete.
+        keep: How long the lake retains rows after their event time (µs). None means forever.
+        times: The time zone of timestamps that have none, such as ``"Europe/Berlin"``.
+        dates: Whether a date such as 01/02/2025 is day-first or month-first.
+        decimal: The decimal separator.
+        encoding: The encoding of text files.
+        at: An external table to read in place, such as ``Delta("s3://bucket/trips")``.
+        expect: Data quality rules: an ``Expect``, or its conditions by name.
+        joins: Views of other entities. Each row gets their features as of the time it became
+            known, in columns such as ``prices__price`` that views can aggregate. The ``joined``
+            attribute holds their types.
+        sheet: The sheet to read from workbooks.
+        units: The unit symbol next to each column's numbers, such as ``{"amount": "$"}``.
+        read_as: Strings to replace, by column, such as ``{"city": {"PARIS": "Paris", "?": None}}``.
+        optional: Columns that a file may omit.
     """
 
     name: str
@@ -169,7 +181,8 @@ class Source(ByValue):
         check_texts(f"source {self.name!r}", description=self.description, owner=self.owner)
         if type(self.partitions) is not int or self.partitions < 1:
             raise DefinitionError(
-                f"source {self.name!r}: {self.partitions!r} partitions", "Use one or more."
+                f"source {self.name!r}: cannot have {self.partitions!r} partitions",
+                "Set partitions= to a positive integer.",
             )
         if self.event_time in ("", HELD_SINCE):
             self._set_facts()
@@ -187,24 +200,24 @@ class Source(ByValue):
         record(self)
 
     def _set_format(self) -> None:
-        place = f"source {self.name!r}"
+        context = f"source {self.name!r}"
         try:
             format = self.format
         except BadInput as error:
-            raise DefinitionError(f"{place}: {error.what}", error.hint) from None
+            raise DefinitionError(f"{context}: {error.what}", error.hint) from None
         set_fields(self, **{name: getattr(format, name) for name in BY_COLUMN})
         for name, value in format.given().items():
             is_for_files = name in (*BY_COLUMN, "sheet") or (name, value) == ("dates", SERIAL)
             if is_for_files and self.at is not None:
                 raise DefinitionError(
-                    f"{place}: {name}={value!r} is for files that are loaded into the lake",
-                    f"Leave out {name}=, or use a lake table.",
+                    f"{context}: {name}={value!r} applies only to files loaded into the lake",
+                    f"Remove {name}=, or use a lake table.",
                 )
         for option in BY_COLUMN:
             for name in getattr(self, option) or ():
                 if isinstance(self.schema, Mapping) and name not in self.schema:
                     raise DefinitionError(
-                        f"{place}: {option}= names {name!r}, which is not in its schema",
+                        f"{context}: {option}= names {name!r}, which is not in its schema",
                         did_you_mean(name, map(str, self.schema), "columns"),
                     )
 
@@ -212,20 +225,20 @@ class Source(ByValue):
         if self.at is None:
             checked_table(self.table)
             return
-        place = f"source {self.name!r}"
-        check_kind(place, "at", self.at, Outside)
+        context = f"source {self.name!r}"
+        check_kind(context, "at", self.at, Outside)
         if self.table not in ("", str(self.at)):
-            raise DefinitionError(f"{place} has table= and at=", "Leave out one of them.")
+            raise DefinitionError(f"{context} has both table= and at=", "Remove one of them.")
         for name in ("stream", "keep", "bucket_by"):
             if getattr(self, name) is not None:
                 raise DefinitionError(
-                    f"{place}: {name}= needs a table that Tondo writes, and {self.at} is only read",
-                    f"Leave out {name}=, or use a lake table.",
+                    f"{context}: {name}= needs a lake table, but {self.at} is read-only",
+                    f"Remove {name}=, or use a lake table.",
                 )
         set_fields(self, table=str(self.at))
 
     def _set_stream(self) -> None:
-        """A topic of others is copied to a stream with the name of the source."""
+        """Validates ``stream``. An external topic is copied to a stream named after the source."""
         if self.stream is not None:
             check_kind(f"source {self.name!r}", "stream", self.stream, str)
         if self.stream is not None and self.stream.startswith(SCHEME):
@@ -241,8 +254,8 @@ class Source(ByValue):
             return
         if self.at is not None:
             raise DefinitionError(
-                f"source {self.name!r}: expect= needs a table that Tondo writes",
-                "Leave it out, or use a lake table.",
+                f"source {self.name!r}: expect= needs a lake table",
+                "Remove expect=, or use a lake table.",
             )
         if not isinstance(self.expect, Expect):
             set_fields(self, expect=Expect(self.expect))
@@ -250,22 +263,22 @@ class Source(ByValue):
             self._check_unique()
 
     def _check_unique(self) -> None:
-        """Refuses the sources for which uniqueness cannot be decided exactly."""
-        refusal = f"source {self.name!r}: unique= cannot be checked"
+        """Rejects ``unique=`` on sources where it cannot be checked exactly."""
+        prefix = f"source {self.name!r}: unique= cannot be checked"
         if self.stream is not None:
             raise DefinitionError(
-                f"{refusal} in a stream, whose workers see no other partitions or loaded files",
+                f"{prefix} in a stream, whose workers see no other partitions or loaded files",
                 f"Use event_id={self.unique_columns!r}, so that repeated events count once.",
             )
         if self.has_facts:
             raise DefinitionError(
-                f"{refusal} without event_time=, because a repeated value may be an update",
-                "Leave out unique=. Loads already report several rows for one key of a view.",
+                f"{prefix} without event_time=, because a repeated value may be an update",
+                "Remove unique=. Loads already report several rows for one key of a view.",
             )
         if self.before_image is not None:
             raise DefinitionError(
-                f"{refusal} with before_image=, because updates and deletes repeat earlier rows",
-                "Leave out unique=, and enforce it in the database that the changes come from.",
+                f"{prefix} with before_image=, because updates and deletes repeat earlier rows",
+                "Remove unique=, and enforce it in the database that the changes come from.",
             )
 
     def _set_joins(self) -> None:
@@ -279,7 +292,7 @@ class Source(ByValue):
             raise DefinitionError(
                 f"source {self.name!r} has joins= and before_image=: a row that cancels an earlier "
                 "one would be joined with newer features, and not cancel them",
-                "Leave out one of them.",
+                "Remove one of them.",
             )
         set_fields(self, joins=joins, joined=FrozenMap(joined_types(joins)))
 
@@ -288,12 +301,12 @@ class Source(ByValue):
             if getattr(self, name) is not None:
                 raise DefinitionError(
                     f"source {self.name!r} has {name}=, but no event_time=",
-                    "Name the column that says when an event happened.",
+                    "Set event_time= to the column with each event's time.",
                 )
         if self.available_at not in ("", HELD_SINCE):
             raise DefinitionError(
                 f"source {self.name!r} has available_at=, but no event_time=",
-                f"Use event_time={self.available_at!r} if the rows hold from then on.",
+                f"Use event_time={self.available_at!r} if the rows are valid from that time.",
             )
         set_fields(self, event_time=HELD_SINCE)
 
@@ -302,8 +315,8 @@ class Source(ByValue):
             names = strings(self.event_id)
             if not names or len(set(names)) != len(names):
                 raise DefinitionError(
-                    f"source {self.name!r}: event_id= names no column, or one twice",
-                    "Name each column of the id once.",
+                    f"source {self.name!r}: event_id= is empty or has a duplicate column",
+                    "List each id column once.",
                 )
             set_fields(self, event_id=names if len(names) > 1 else names[0])
 
@@ -312,20 +325,20 @@ class Source(ByValue):
             raise DefinitionError(
                 f"source {self.name!r} is streamed: {self.event_time!r} cannot also hold the time"
                 " at which an event became known",
-                "Leave out available_at=, or name another time column.",
+                "Remove available_at=, or set it to another time column.",
             )
         if self.before_image is not None and self.lateness is not None:
             raise DefinitionError(
                 f"source {self.name!r}: lateness= could drop the before-image that cancels an old "
                 "row, and the row would stay",
-                "Leave out lateness= or before_image=.",
+                "Remove lateness= or before_image=.",
             )
 
     def _set_schema(self, schema: Mapping[str, Any]) -> None:
-        place = f"source {self.name!r}"
-        check_kind(place, "schema", schema, Mapping)
+        context = f"source {self.name!r}"
+        check_kind(context, "schema", schema, Mapping)
         declared = {name: kind for name, kind in schema.items() if name not in _ADDED}
-        columns = {checked_column(place, name): dtype_of(kind) for name, kind in declared.items()}
+        columns = {checked_column(context, name): dtype_of(kind) for name, kind in declared.items()}
         if self.available_at == APPENDED:
             columns[APPENDED] = "time"
         if self.has_facts:
@@ -337,24 +350,24 @@ class Source(ByValue):
         for name in (self.event_time, self.available_at):
             if name not in times:
                 raise DefinitionError(
-                    f"{place}: {name!r} is not a time column of its schema",
+                    f"{context}: {name!r} is not a time column of its schema",
                     did_you_mean(name, times, "time columns"),
                 )
         if self.before_image is not None and columns.get(self.before_image, "bool") != "bool":
             raise DefinitionError(
-                f"{place}: {self.before_image!r} is of type {columns[self.before_image]}",
+                f"{context}: {self.before_image!r} is of type {columns[self.before_image]}",
                 "Use a bool column that is true for rows that cancel an earlier one.",
             )
         for name in self.named_columns:
             if name not in columns:
                 raise DefinitionError(
-                    f"{place}: {name!r} is not in its schema",
+                    f"{context}: {name!r} is not in its schema",
                     did_you_mean(name, columns, "columns"),
                 )
         for part in (self.sequence, *self.id_columns):
             if part is not None and (columns[part] == "float" or "<" in columns[part]):
                 raise DefinitionError(
-                    f"{place}: {part!r} is of type {columns[part]}, which can neither order nor"
+                    f"{context}: {part!r} is of type {columns[part]}, which can neither order nor"
                     " identify events",
                     "Use an int or str column.",
                 )
@@ -364,23 +377,23 @@ class Source(ByValue):
             check_keys(self, columns)
 
     def unexpected(self, columns: Mapping[str, pa.Array]) -> dict[int, str]:
-        """Why rows are not as expected, by their numbers."""
+        """Returns the reason for each row that violates ``expect``, by row index."""
         expect = self.expect
         return expect.reasons(columns, self.columns) if isinstance(expect, Expect) else {}
 
     @property
     def keeps_unexpected(self) -> bool:
-        """Whether such rows count all the same."""
+        """Whether rows that violate ``expect`` still count toward features."""
         return isinstance(self.expect, Expect) and self.expect.keep
 
     @property
     def has_facts(self) -> bool:
-        """Whether its rows have no time of their own, and hold until others replace them."""
+        """Whether the rows are facts, which have no event time and are valid until replaced."""
         return self.event_time == HELD_SINCE
 
     @property
     def named_columns(self) -> tuple[str, ...]:
-        """The columns that this definition names: the two times, the sequence, the id and so on."""
+        """The columns that the source's options refer to, such as its time and id columns."""
         parts = (self.sequence, *self.id_columns, self.bucket_by, self.before_image)
         if isinstance(self.expect, Expect):
             parts += tuple(name for rule in self.expect.rows.values() for name in rule.names())
@@ -415,58 +428,58 @@ class Source(ByValue):
     def columns(self) -> dict[str, DType]:
         """The columns with their types. Raises DefinitionError while the schema is unknown."""
         if self.schema is None:
-            filled = f"or ingest {self.table!r} first" if self.at is None else "as plan suggests"
+            advice = f"or ingest {self.table!r} first" if self.at is None else "as plan suggests"
             raise DefinitionError(
-                f"source {self.name!r} has no schema", f"Declare schema={{…}}, {filled}."
+                f"source {self.name!r} has no schema", f"Declare schema={{…}}, {advice}."
             )
         return dict(self.schema)
 
     @property
     def is_open(self) -> bool:
-        """Whether its schema is unknown, or that of a source whose features its rows have."""
-        return self.schema is None or any(one.view.source.is_open for one in self.joined_views)
+        """Whether this source or any joined source has no schema yet."""
+        return self.schema is None or any(join.view.source.is_open for join in self.joined_views)
 
     @property
     def joined_views(self) -> tuple[ViewRole, ...]:
-        """The views whose features its rows have."""
-        return tuple(self.joins or ())  # type: ignore[arg-type]  # checked_joins gives all a role
+        """The views that are joined to the source's rows."""
+        return tuple(self.joins or ())  # type: ignore[arg-type]  # all are roles by now
 
     def join_keys(self, columns: Collection[str]) -> list[str]:
-        """The columns by which the joined ones among these are found."""
+        """Returns the key columns needed to look up the joined features in ``columns``."""
         roles = {name.partition("__")[0] for name in columns if "__" in name}
-        return [key for one in self.joined_views if one.role in roles for key in one.key_columns]
+        return [key for join in self.joined_views if join.role in roles for key in join.key_columns]
 
     @property
     def view_columns(self) -> dict[str, DType]:
-        """The columns that views can read: its own, and the joined ones."""
+        """The columns that views can read, including joined features."""
         return {**self.columns, **self.joined}
 
     @property
     def given_columns(self) -> dict[str, DType]:
-        """The columns that rows must bring along: all except times that Tondo adds."""
+        """The columns expected in input rows: all except the time columns that Tondo adds."""
         return {name: dtype for name, dtype in self.columns.items() if name not in _ADDED}
 
     def deciding_columns(self, read: Iterable[str]) -> tuple[str, ...]:
-        """The columns that decide which of several rows with one event id counts, in order.
+        """Returns the columns that break ties between rows with the same event id, in order.
 
-        For facts they decide between rows with one key; otherwise there are none without an event
-        id. These are all columns of single values, because fewer could leave ties between equal
-        times. Lists are only included if one of them is among the columns ``read``: they can be
-        large, and otherwise the tie has no effect.
+        For facts, they break ties between rows with the same key. Other sources without an event id
+        have none. All scalar columns are included, because a subset could leave ties. List columns
+        can be large, so they are included only if ``read`` contains one; otherwise the tie has no
+        effect.
         """
         if self.event_id is None and not self.has_facts:
             return ()
         columns = sorted(self.columns.items())
-        single = [name for name, dtype in columns if "<" not in dtype]
+        scalars = [name for name, dtype in columns if "<" not in dtype]
         lists = [name for name, dtype in columns if is_list(dtype)]
-        return (*single, *(lists if set(lists).intersection(read) else ()))
+        return (*scalars, *(lists if set(lists).intersection(read) else ()))
 
     def with_schema(self, columns: Mapping[str, DType]) -> Source:
-        """The source with the schema of its table."""
+        """Returns a copy of the source with these columns as its schema."""
         return replace(self, schema=dict(columns))
 
 
 def too_early(source: Source, tolerance: int) -> str:
     """The reason for rejecting an event whose availability time is over ``tolerance`` µs ahead."""
-    by = f"more than {duration(tolerance)} " if tolerance else ""
-    return f"{source.available_at} is {by}in the future"
+    margin = f"more than {duration(tolerance)} " if tolerance else ""
+    return f"{source.available_at} is {margin}in the future"

@@ -1,4 +1,4 @@
-"""One entity by its key, and how to find its rows in tables."""
+"""Finds the table rows that belong to one entity key."""
 
 from __future__ import annotations
 
@@ -20,11 +20,10 @@ from tondo.features.values.keys import key_bytes
 class Subject:
     """An entity's key and the columns that may hold it.
 
-    ``values`` are the parts of the key in their declared types (times in UTC µs). ``columns`` are
-    the names under which a table holds them, one tuple for each role that the entity has there.
-    A list or map holds the key if one of its elements is the key. In the columns ``text_only``,
-    numbers are never the key. ``known_rows`` are rows of the entity without its key; a row that
-    equals one of them in all its columns is the entity's too.
+    ``values`` are the key parts in their declared types (times in UTC µs). ``columns`` has one
+    tuple of column names for each role that the entity has in a table. A list or map matches if any
+    element is the key. Numbers never match in ``text_only`` columns. ``known_rows`` are rows of the
+    entity that lack its key; any row that equals one of them also matches.
     """
 
     entity: Entity
@@ -35,59 +34,59 @@ class Subject:
 
     @classmethod
     def of(cls, entity: Entity, values: Sequence[Any]) -> Subject:
-        """The subject in the entity's own key columns."""
+        """Creates a subject that matches on the entity's key columns."""
         return cls(entity, tuple(values), (entity.keys,))
 
     def within(self, columns: Iterable[tuple[str, ...]]) -> Subject:
-        """The subject in these columns only."""
+        """Returns a copy that matches only on these columns."""
         return replace(self, columns=tuple(dict.fromkeys(columns)))
 
     def also_in(self, features: Mapping[str, bool]) -> Subject:
-        """The subject in these columns too; each maps to whether its numbers can be the key."""
+        """Adds feature columns to match on, each mapped to whether numbers in it can match."""
         if len(self.values) > 1:
             return self
         texts = frozenset(name for name, is_number in features.items() if not is_number)
         return replace(self.within([*self.columns, *zip(features)]), text_only=texts)
 
     def also_as(self, rows: Iterable[pa.Table]) -> Subject:
-        """The subject in rows with these values too."""
+        """Returns a copy that also matches rows equal to these rows."""
         return replace(self, known_rows=tuple(table for table in rows if table.num_rows))
 
     @property
     def is_exact_as_float(self) -> bool:
-        """Whether no other whole number is rounded to the same float as a part of the key."""
+        """Whether every key part stays distinct from other integers when stored as a float."""
         floats = map(_as_float, self.values)
         return all(number is None or abs(number) < 2**53 for number in floats)
 
     @property
     def key(self) -> bytes:
-        """The key in the binary form of the stores."""
+        """The key in the stores' binary encoding."""
         key = key_bytes(self.values)
         assert key is not None, "a subject's key has no null part"
         return key
 
     def values_as(self, kinds: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
-        """The key in columns of these types, such as 7 for "7"; None if they cannot hold it."""
+        """Converts the key to these Arrow types, such as "7" to 7. Returns None if it cannot."""
         values = tuple(map(_converted, self.values, self.entity.types, kinds))
         return None if None in values else values
 
     def ways(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
-        """Those of its columns that a table has, with the key in the types of these columns."""
+        """Maps each group of key columns in a schema to the key, converted to their types."""
         present = (names for names in self.columns if set(names) <= set(schema.names))
         numbers = {f.name for f in schema if f.name in self.text_only and _is_number(f.type)}
         present = (names for names in present if numbers.isdisjoint(names))
-        ways = {names: self.values_as([schema.field(n).type for n in names]) for names in present}
-        return {names: values for names, values in ways.items() if values is not None}
+        keys = {names: self.values_as([schema.field(n).type for n in names]) for names in present}
+        return {names: values for names, values in keys.items() if values is not None}
 
     def columns_in(self, schema: pa.Schema) -> list[str]:
         """The columns of a table that ``rows_of`` reads."""
-        known = (rows.column_names for rows in self._known_in(schema))
-        return list(dict.fromkeys(name for names in (*self.ways(schema), *known) for name in names))
+        extra = (rows.column_names for rows in self._known_in(schema))
+        return list(dict.fromkeys(name for names in (*self.ways(schema), *extra) for name in names))
 
     def rows_of(self, rows: pa.Table) -> Any:
-        """Which rows of a table belong to this entity, as an array of booleans without nulls."""
-        masks = [self._equal(rows, *way) for way in self.ways(rows.schema).items()]
-        masks += [is_among(rows, known) for known in self._known_in(rows.schema)]
+        """Returns a boolean mask, without nulls, of the rows that belong to this entity."""
+        masks = [self._equal(rows, *item) for item in self.ways(rows.schema).items()]
+        masks += [is_among(rows, table) for table in self._known_in(rows.schema)]
         return reduce(pc.or_, masks) if masks else pa.repeat(False, rows.num_rows)
 
     def is_in(self, row: Mapping[str, Any]) -> bool:
@@ -112,14 +111,18 @@ class Subject:
         return pc.fill_null(reduce(pc.and_, parts), False)
 
 
-def is_among(rows: pa.Table, known: pa.Table) -> Any:
-    """Which rows equal one of the known rows in all its columns; null equals null."""
-    rows = rows.select(known.column_names)
-    in_columns = (pc.is_in(rows[name], known[name].combine_chunks()) for name in known.column_names)
-    is_near = reduce(pc.and_, in_columns)
-    texts = set(map(repr, known.to_pylist()))  # as text, NaN equals NaN
-    matches = is_near.to_numpy().copy()
-    matches[matches.nonzero()] = [repr(row) in texts for row in rows.filter(is_near).to_pylist()]
+def is_among(rows: pa.Table, known_rows: pa.Table) -> Any:
+    """Returns a mask of the rows that equal a known row in all columns. Null equals null."""
+    rows = rows.select(known_rows.column_names)
+    in_columns = (
+        pc.is_in(rows[name], known_rows[name].combine_chunks()) for name in known_rows.column_names
+    )
+    is_candidate = reduce(pc.and_, in_columns)
+    reprs = set(map(repr, known_rows.to_pylist()))  # as text, NaN equals NaN
+    matches = is_candidate.to_numpy().copy()
+    matches[matches.nonzero()] = [
+        repr(row) in reprs for row in rows.filter(is_candidate).to_pylist()
+    ]
     return pa.array(matches, pa.bool_())
 
 
@@ -158,7 +161,7 @@ def _converted(value: Any, dtype: DType, kind: pa.DataType) -> Any:
 
 
 def _same(cell: Any, value: Any, is_text_only: bool = False) -> bool:
-    """Whether the values are equal, also as text: a key of another type is still the entity's."""
+    """Whether a cell matches a key part, even if it is stored as a different type."""
     if isinstance(cell, list | tuple):  # Arrow returns a map as a list of pairs
         return any(_same(element, value, is_text_only) for element in cell)
     if is_text_only and not isinstance(cell, str):

@@ -1,6 +1,6 @@
 """Feature views, request views and feature services, as frozen data.
 
-Creating one runs nothing. An invalid one raises DefinitionError with its location and a hint.
+Definitions compute nothing when created. Invalid arguments raise DefinitionError with a hint.
 """
 
 from __future__ import annotations
@@ -43,10 +43,17 @@ Feature = Aggregation | Expr
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FeatureView(Computed):
-    """Features of one entity from one source; ``ttl`` and ``hop`` are durations.
+    """A group of features for one entity, computed from one source.
 
-    ``ttl`` limits the age of features without a window. ``hop`` replaces the default hop of all
-    windows and must not exceed that of the shortest.
+    Args:
+        name: The view's name, as used in ``view:feature`` references.
+        entity: The entity that the features describe.
+        source: The source of the events.
+        features: Aggregations and derived expressions by name, such as
+            ``{"spend_7d": sum(col("amount")).over(days(7))}``.
+        ttl: The maximum age of features that have no window, as a duration.
+        hop: A duration that overrides the default hop of all windows. It must not exceed the
+            shortest window's default hop.
     """
 
     name: str
@@ -114,12 +121,12 @@ class FeatureView(Computed):
         windows = [a.window for a in self.aggregations.values() if a.window is not None]
         if self.hop is None or not windows:
             return
-        most = default_hop(min(windows))
-        if self.hop > most:
+        max_hop = default_hop(min(windows))
+        if self.hop > max_hop:
             raise DefinitionError(
                 f"view {self.name!r}: a hop of {duration(self.hop)} exceeds the default hop, "
-                f"{duration(most)}, of its shortest window, {duration(min(windows))}",
-                f"Use at most {duration(most)}, or leave out hop=.",
+                f"{duration(max_hop)}, of its shortest window, {duration(min(windows))}",
+                f"Use at most {duration(max_hop)}, or remove hop=.",
             )
 
     def _check_kept(self) -> None:
@@ -132,8 +139,8 @@ class FeatureView(Computed):
             if window is None or window + hop_of(window, self.hop) > keep:
                 raise DefinitionError(
                     f"{self.name}:{name} counts events that the source {self.source.name!r} no "
-                    "longer keeps",
-                    "Use a window at least one hop shorter than keep=, or leave out keep=.",
+                    "longer retains",
+                    "Use a window at least one hop shorter than keep=, or remove keep=.",
                 )
 
     @property
@@ -147,7 +154,7 @@ class FeatureView(Computed):
         return {n: f for n, f in self.features.items() if isinstance(f, Expr)}
 
     def evaluation_order(self) -> tuple[str, ...]:
-        """The derived features, each after those it reads. Raises DefinitionError for a cycle."""
+        """Returns the derived features in dependency order. Raises DefinitionError for a cycle."""
         return evaluation_order(self.name, self.derived, self.aggregations)
 
     def dtypes(self) -> dict[str, DType]:
@@ -179,7 +186,7 @@ class FeatureView(Computed):
     def columns_read(
         self, aggregations: Mapping[str, Aggregation] | None = None
     ) -> tuple[str, ...]:
-        """The columns of the source that these aggregations (by default, all) need, once each."""
+        """Returns the distinct source columns that these aggregations (by default, all) need."""
         source = self.source
         names = [*self.entity.keys, source.event_time, source.available_at]
         parts = (source.sequence, *source.id_columns, source.before_image)
@@ -189,13 +196,21 @@ class FeatureView(Computed):
         return tuple(dict.fromkeys([*names, *source.join_keys(names)]))
 
     def as_(self, role: str, key: Mapping[str, str]) -> ViewRole:
-        """The view under another name, with its keys from other columns (entity key → column)."""
+        """Returns the view under another name, with its keys read from other columns.
+
+        Args:
+            role: The name to use for the view, such as ``"origin"``.
+            key: Maps entity keys to request or spine columns, such as ``{"airport": "origin"}``.
+        """
         return ViewRole(self, role, key)
 
     def test(self, rows: Sequence[Mapping[str, Any]], at: Any, key: Any = None) -> dict[str, Any]:
-        """Computes the features at a time from rows in memory, with the code of batch joins.
+        """Computes the features from in-memory rows, using the same code as batch joins.
 
-        ``at`` is a datetime with a time zone, or µs. ``key`` is optional if all rows share one.
+        Args:
+            rows: Source rows, as mappings from column name to value.
+            at: The query time: a datetime with a time zone, or µs since 1970.
+            key: The entity key. Optional if all rows have the same key.
         """
         from tondo.features.batch.view_test import test_view
 
@@ -205,35 +220,35 @@ class FeatureView(Computed):
 def source_units(source: Source) -> Units:
     """The converter for expressions over a source's rows; joined features keep their units."""
     joined = {
-        f"{one.role}__{name}": quantity
-        for one in source.joined_views
-        for name, quantity in feature_quantities(one.view).items()
+        f"{join.role}__{name}": quantity
+        for join in source.joined_views
+        for name, quantity in feature_quantities(join.view).items()
     }
     return Units(source.view_columns, measured=joined)
 
 
 def feature_quantities(view: FeatureView) -> dict[str, Quantity]:
-    """What each feature of a view measures. Its source must have a schema."""
+    """Returns the quantity that each feature measures. The view's source must have a schema."""
     units = source_units(view.source)
     units.convert_all(view.name, view.features, view.evaluation_order())
     return units.features
 
 
-def _checked_features(place: str, features: Any) -> FrozenMap[Feature]:
-    check_kind(f"view {place!r}", "features", features, Mapping)
+def _checked_features(view: str, features: Any) -> FrozenMap[Feature]:
+    check_kind(f"view {view!r}", "features", features, Mapping)
     if not features:
-        raise DefinitionError(f"view {place!r} has no features", "Add at least one.")
+        raise DefinitionError(f"view {view!r} has no features", "Add at least one feature.")
     for name, feature in features.items():
         checked_name("feature", name)
-        with located(f"{place}:{name}"):
+        with located(f"{view}:{name}"):
             refuse_incomplete(feature)
         if not isinstance(feature, (Aggregation, Expr)):
             raise DefinitionError(
-                f"{place}:{name} is a {type(feature).__name__}",
+                f"{view}:{name} is a {type(feature).__name__}",
                 "Use an aggregation such as mean(col('x')), or an expression with ref('…').",
             )
         for expr in feature.expressions() if isinstance(feature, Aggregation) else (feature,):
-            check_size(f"{place}:{name}", expr)
+            check_size(f"{view}:{name}", expr)
     return FrozenMap(features)
 
 
@@ -247,13 +262,13 @@ class ViewRole(ByValue):
 
     def __post_init__(self) -> None:
         checked_name("role", self.role)
-        place, entity = f"role {self.role!r}", self.view.entity
-        check_kind(place, "key", self.key, Mapping)
+        context, entity = f"role {self.role!r}", self.view.entity
+        check_kind(context, "key", self.key, Mapping)
         for name, column in self.key.items():
-            checked_column(place, column)
+            checked_column(context, column)
             if name not in entity.keys:
                 raise DefinitionError(
-                    f"{place}: {name!r} is not a key of the entity {entity.name!r}",
+                    f"{context}: {name!r} is not a key of the entity {entity.name!r}",
                     did_you_mean(name, entity.keys, "keys"),
                 )
         set_fields(self, key=FrozenMap({k: self.key[k] for k in entity.keys if k in self.key}))
@@ -266,7 +281,13 @@ class ViewRole(ByValue):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RequestView(Computed):
-    """Features computed for each request, from its fields, its time and other features."""
+    """Features computed for each request, from its fields, its time and other features.
+
+    Args:
+        name: The view's name, as used in ``view:feature`` references.
+        request: Request field types by name, such as ``{"amount": float}``.
+        features: Expressions by name, such as ``{"ratio": col("amount") / ref("orders:mean")}``.
+    """
 
     name: str
     request: Mapping[str, Any]
@@ -277,10 +298,10 @@ class RequestView(Computed):
 
     def __post_init__(self) -> None:
         checked_name("request view", self.name)
-        place = f"request view {self.name!r}"
-        check_kind(place, "request", self.request, Mapping)
-        check_texts(place, description=self.description, owner=self.owner)
-        fields = {checked_column(place, n): dtype_of(kind) for n, kind in self.request.items()}
+        context = f"request view {self.name!r}"
+        check_kind(context, "request", self.request, Mapping)
+        check_texts(context, description=self.description, owner=self.owner)
+        fields = {checked_column(context, n): dtype_of(kind) for n, kind in self.request.items()}
         features = _checked_features(self.name, self.features)
         set_fields(self, request=FrozenMap(fields), features=features, tags=strings(self.tags))
         for name, feature in features.items():
@@ -311,14 +332,17 @@ class RequestView(Computed):
         return any(":" in read for f in self.features.values() for read in f.names())
 
     def evaluation_order(self) -> tuple[str, ...]:
-        """The features, each after those of this view that it reads."""
+        """Returns the view's feature names in dependency order."""
         return evaluation_order(self.name, self.features, ())
 
     def test(self, row: Mapping[str, Any], at: Any) -> dict[str, Any]:
-        """Computes the features of one request, with the code of serving.
+        """Computes one request's features, using the same code as serving.
 
-        ``row`` holds the request's fields, and features of other views as ``view:feature``. A
-        value in the state ``error`` is null. ``at`` is a datetime with a time zone, or µs.
+        A value in the ``error`` state is returned as null.
+
+        Args:
+            row: The request fields, plus other views' features keyed by ``view:feature``.
+            at: The query time: a datetime with a time zone, or µs since 1970.
         """
         from tondo.features.batch.view_test import test_request
 
@@ -330,11 +354,16 @@ ServiceMember = FeatureView | ViewRole | RequestView | str
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FeatureService(ByValue):
-    """The features that one application reads together, and how to replace missing ones.
+    """The features that an application reads together, with defaults for missing values.
 
-    ``views`` are views, roles, or strings such as ``view:feature`` and ``view:*``.
-    ``max_staleness`` and ``lag`` are durations. ``on_stale`` is ``default`` or ``error``;
-    ``clock`` is ``wall`` or ``replay``. ``defaults`` are values by ``view:feature``.
+    Args:
+        name: The service's name.
+        views: Views, roles, or references such as ``"view:feature"`` and ``"view:*"``.
+        max_staleness: The duration after which features count as stale.
+        on_stale: How to handle stale features: ``"default"`` or ``"error"``.
+        clock: ``"wall"`` or ``"replay"``.
+        defaults: Default values by ``view:feature``.
+        lag: A duration. Joins return features as they were this much earlier.
     """
 
     name: str
@@ -349,35 +378,35 @@ class FeatureService(ByValue):
 
     def __post_init__(self) -> None:
         checked_name("feature service", self.name)
-        place = f"service {self.name!r}"
+        context = f"service {self.name!r}"
         members = (self.views,) if isinstance(self.views, ServiceMember) else self.views
-        check_kind(place, "views", members, tuple | list)
-        check_kind(place, "defaults", self.defaults, Mapping)
-        check_texts(place, description=self.description, owner=self.owner)
-        defaults = {ref: _default(place, ref, value) for ref, value in self.defaults.items()}
+        check_kind(context, "views", members, tuple | list)
+        check_kind(context, "defaults", self.defaults, Mapping)
+        check_texts(context, description=self.description, owner=self.owner)
+        defaults = {ref: _default(context, ref, value) for ref, value in self.defaults.items()}
         set_fields(self, views=tuple(members), defaults=FrozenMap(defaults))
         if not self.views:
-            raise DefinitionError(f"{place} has no views", "Add at least one.")
+            raise DefinitionError(f"{context} has no views", "Add at least one view.")
         for member in self.views:
-            check_kind(place, "views", member, ServiceMember)
+            check_kind(context, "views", member, ServiceMember)
         set_fields(
             self,
-            max_staleness=checked_duration(place, "max_staleness", self.max_staleness, least=1),
-            lag=checked_duration(place, "lag", self.lag, least=0) or 0,
+            max_staleness=checked_duration(context, "max_staleness", self.max_staleness, least=1),
+            lag=checked_duration(context, "lag", self.lag, least=0) or 0,
         )
-        check_choice(place, "clock", self.clock, ("wall", "replay"))
-        check_choice(place, "on_stale", self.on_stale, ("default", "error"))
+        check_choice(context, "clock", self.clock, ("wall", "replay"))
+        check_choice(context, "on_stale", self.on_stale, ("default", "error"))
         record(self)
 
 
-def _default(place: str, ref: str, value: Any) -> Any:
-    """A default is stored as a plain number, and the feature's unit is not known here."""
-    check_kind(place, "a key of defaults", ref, str)
+def _default(context: str, ref: str, value: Any) -> Any:
+    """Validates a default. Durations are rejected unless the feature's name indicates µs."""
+    check_kind(context, "a key of defaults", ref, str)
     if (length := as_duration(value)) is value:
         return plain(value)  # a plan warns if it looks like a duration in the wrong unit
     if not says_microseconds(str(ref)):
         raise DefinitionError(
-            f"{place}: the default of {ref} is a duration, but features are plain numbers",
+            f"{context}: the default of {ref} is a duration, but features are plain numbers",
             "Write it in the feature's unit. A difference of times is in seconds: "
             "days(7) / seconds(1).",
         )

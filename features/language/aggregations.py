@@ -27,7 +27,7 @@ MAX_HISTOGRAM = 1_000
 
 _BY_NAME = (
     "aggregations do not support operators",
-    "Name each of them in features={…}, then combine them in a third: ref('a') - ref('b').",
+    "Add each one to features={…}, then combine them in a derived feature: ref('a') - ref('b').",
 )
 _METHOD_HINTS = {
     "alias": "A feature is named by its key in features={…}.",
@@ -36,12 +36,12 @@ _METHOD_HINTS = {
     **dict.fromkeys(("group_by", "groupby"), "Use by(), as in by('origin')."),
 }
 REVERSIBLE = ("count", "sum", "mean")
-"""From these a cancelled event is subtracted exactly. Others would need every event to be kept."""
+"""Aggregations that can subtract a canceled event exactly, without storing every event."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Aggregation(ByValue, SuggestsMethods):
-    """How to aggregate the events of a key: kind, expression, window, filter and grouping.
+    """An aggregation over a key's events, with an optional window, filter and grouping.
 
     ``window`` is in µs; None means all history.
     """
@@ -99,7 +99,7 @@ class Aggregation(ByValue, SuggestsMethods):
     __rfloordiv__ = __rmod__ = __rpow__ = __rand__ = __ror__ = refused(*_BY_NAME)
 
     def __bool__(self) -> bool:
-        # Refusing would break `if aggregation:`, which is a valid test for None.
+        # Raising would break `if aggregation:`, which is a valid test for None.
         warnings.warn(
             f"{self.kind}() is always true in Python, so `or`, `and` and `if` do not see its "
             "value. To replace null, add a feature ref('name').fill_null(0). To test for None, "
@@ -113,12 +113,12 @@ class Aggregation(ByValue, SuggestsMethods):
         return tuple(part for part in (self.of, self.condition) if part is not None)
 
     def columns(self) -> tuple[str, ...]:
-        """The columns to read of every event, including the one to group by."""
+        """The source columns that the aggregation reads, including the grouping column."""
         names = [name for part in self.expressions() for name in part.names()]
         return tuple(dict.fromkeys(names + ([] if self.group is None else [self.group])))
 
 
-def _of(kind: str, value: Any, **more: Any) -> Aggregation:
+def _of(kind: str, value: Any, **options: Any) -> Aggregation:
     if isinstance(value, str):
         raise DefinitionError(
             f"{kind}({value!r}) aggregates a string, not a column", f"Write {kind}(col({value!r}))."
@@ -127,7 +127,7 @@ def _of(kind: str, value: Any, **more: Any) -> Aggregation:
         raise DefinitionError(
             f"{kind}({value.kind}(…)) aggregates an aggregation", "Aggregate a column: col('…')."
         )
-    return Aggregation(kind, wrap(value), **more)
+    return Aggregation(kind, wrap(value), **options)
 
 
 def _positive(kind: str, k: int) -> int:
@@ -137,17 +137,23 @@ def _positive(kind: str, k: int) -> int:
 
 
 def count(value: Any = None) -> Aggregation:
-    """The number of events, or of the non-null values of an expression."""
+    """Counts events, or an expression's non-null values.
+
+    For example, ``count().where(col("amount") > 100).over(days(7))``.
+
+    Args:
+        value: The expression to count. Omit it to count all events.
+    """
     return Aggregation("count") if value is None else _of("count", value)
 
 
 def sum(value: Any) -> Aggregation:
-    """The sum of the non-null values; null when there is none."""
+    """The sum of the non-null values; null if there are none."""
     return _of("sum", value)
 
 
 def mean(value: Any) -> Aggregation:
-    """The mean of the non-null values (true counts 1, false 0); null when there is none."""
+    """The mean of the non-null values (true counts 1, false 0); null if there are none."""
     return _of("mean", value)
 
 
@@ -162,12 +168,12 @@ def max(value: Any) -> Aggregation:
 
 
 def variance(value: Any) -> Aggregation:
-    """The variance of the sample (n - 1); null below two values."""
+    """The sample variance (n - 1); null for fewer than two values."""
     return _of("variance", value)
 
 
 def stddev(value: Any) -> Aggregation:
-    """The standard deviation of the sample (n - 1); null below two values."""
+    """The sample standard deviation (n - 1); null for fewer than two values."""
     return _of("stddev", value)
 
 
@@ -197,14 +203,19 @@ def histogram(value: Any) -> Aggregation:
 
 
 def approx_distinct(value: Any) -> Aggregation:
-    """The number of distinct non-null values, with a standard error of 1.6 %."""
+    """The number of distinct non-null values, with a standard error of 1.6%."""
     return _of("approx_distinct", value)
 
 
 def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
-    """The values at these quantiles, nearest rank, relative error at most 1 %."""
-    listed = isinstance(quantiles, (list, tuple)) and len(quantiles) > 0
-    if not listed or not all(type(q) in (int, float) and 0 <= q <= 1 for q in quantiles):
+    """Approximate nearest-rank quantiles, with a relative error of at most 1%.
+
+    Args:
+        value: A numeric expression.
+        quantiles: Numbers from 0 to 1, such as ``[0.5, 0.9]``.
+    """
+    has_items = isinstance(quantiles, (list, tuple)) and len(quantiles) > 0
+    if not has_items or not all(type(q) in (int, float) and 0 <= q <= 1 for q in quantiles):
         raise DefinitionError(
             f"approx_quantiles(…, {quantiles!r}) needs a list of numbers from 0 to 1",
             "Write, for example, [0.5, 0.9].",
@@ -244,7 +255,7 @@ def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
 def _check_group(column: str, schema: Mapping[str, DType]) -> None:
     if column not in schema:
         raise DefinitionError(
-            f"by({column!r}): there is no such column", did_you_mean(column, schema, "columns")
+            f"by({column!r}): column not found", did_you_mean(column, schema, "columns")
         )
     if schema[column] not in ("str", "int", "bool"):
         raise DefinitionError(
@@ -272,12 +283,12 @@ def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
     if not is_list(dtype) or kind not in OF_LISTS:
         raise DefinitionError(
             f"{kind} does not accept the type {dtype}",
-            "Aggregate single values. Lists of single values have first, last and count.",
+            "Aggregate scalar values. Lists of scalars support only first, last and count.",
         )
     if aggregation.k is not None:
         raise DefinitionError(
             f"{kind}(…, k={aggregation.k}) of {dtype} would be a list of lists",
-            f"Leave out k=: {kind}(…) is one of the lists.",
+            f"Remove k=, so that {kind}(…) returns a single list.",
         )
 
 
@@ -301,23 +312,23 @@ def _single_dtype(aggregation: Aggregation, value: DType) -> DType:
 
 
 def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: int | None) -> None:
-    """Raises DefinitionError for aggregations that would be wrong after an event is cancelled."""
+    """Raises DefinitionError for aggregations that would be wrong after an event is canceled."""
     for name, aggregation in aggregations.items():
-        place = f"{view}:{name}: the source can cancel rows (before_image=), but"
+        prefix = f"{view}:{name}: the source can cancel rows (before_image=), but"
         if aggregation.kind not in REVERSIBLE:
             raise DefinitionError(
-                f"{place} {aggregation.kind} cannot be reversed",
+                f"{prefix} {aggregation.kind} cannot be reversed",
                 f"Use one of {', '.join(REVERSIBLE)}.",
             )
         if aggregation.group is not None:
             raise DefinitionError(
-                f"{place} a map would keep empty groups",
+                f"{prefix} a map would keep empty groups",
                 "Write a feature with where(…) for each group that matters.",
             )
         if ttl is not None and aggregation.window is None:
             raise DefinitionError(
-                f"{place} the age of the newest remaining event is then unknown",
-                "Give the feature a window, or leave out ttl=.",
+                f"{prefix} the age of the newest remaining event is then unknown",
+                "Add a window to the feature, or remove ttl=.",
             )
 
 

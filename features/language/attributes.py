@@ -15,13 +15,13 @@ class UnknownAttribute(DefinitionError, AttributeError):
 
 
 class SuggestsMethods:
-    """Base of the language's objects: a wrong attribute raises UnknownAttribute with a hint."""
+    """Base class that raises UnknownAttribute, with a hint, for an unknown attribute."""
 
     __slots__ = ()
     _noun: ClassVar[str]
 
     def _hints(self) -> Mapping[str, str]:
-        """Hints for names that users know from elsewhere, where a similar name would not help."""
+        """Hints for method names from other libraries, where a spelling suggestion won't help."""
         return {}
 
     if not TYPE_CHECKING:  # type checkers would accept every attribute

@@ -1,4 +1,4 @@
-"""Compiles expressions for whole Arrow columns, as batch jobs need them.
+"""Compiles expressions into functions over Arrow columns, for batch jobs.
 
 Numbers and times are computed by NumPy. Where its results could differ (text, logarithms, parsing),
 the scalar functions of the row form are used.
@@ -57,7 +57,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Cells:
-    """Values (unspecified where null or error) and the two masks."""
+    """A NumPy column with its null and error masks. Masked values are unspecified."""
 
     values: Array
     nulls: Mask
@@ -71,10 +71,10 @@ _QUERY_TIME = "\0q"
 
 
 def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
-    """A function of (columns by name, q as ``timestamp[us, UTC]``) that returns a Column.
+    """Compiles an expression into a function of (columns by name, query times).
 
-    All arrays must have the same length. Compiling can raise DefinitionError; the function raises
-    nothing.
+    Query times are ``timestamp[us, UTC]``, and all arrays must have the same length. Compiling can
+    raise DefinitionError. The compiled function returns a Column and never raises.
     """
     tree = typed(expr, schema)
     if isinstance(tree.node, (Col, Ref)):
@@ -135,8 +135,8 @@ def _to_column(cells: Cells, dtype: DType) -> Column:
         values = pa.array(cells.values, mask=hidden)
         values = values.cast(to_arrow(dtype)) if values.type != to_arrow(dtype) else values
     else:
-        shown = [None if hide else value for value, hide in zip(cells.values, hidden, strict=True)]
-        values = pa.array(shown, type=to_arrow(dtype))
+        items = [None if hide else value for value, hide in zip(cells.values, hidden, strict=True)]
+        values = pa.array(items, type=to_arrow(dtype))
     return Column(values, cells.errors if cells.errors.any() else None)
 
 
@@ -196,7 +196,7 @@ def _vectorised(
 
 
 def _mapped(function: Callable[..., Any], dtype: DType) -> Callable[..., Cells]:
-    """Applies the scalar function of the row form to each row."""
+    """Wraps a scalar function so that it is applied row by row."""
 
     def apply(*args: Cells) -> Cells:
         nulls, errors = (mask.copy() for mask in _merged(args))
@@ -221,11 +221,11 @@ def _is_null(arg: Cells) -> Cells:
     return Cells(arg.nulls & ~arg.errors, np.zeros_like(arg.nulls), arg.errors)
 
 
-def _select(first: Mask, then: Cells, otherwise: Cells) -> Cells:
+def _select(mask: Mask, then: Cells, otherwise: Cells) -> Cells:
     return Cells(
-        np.where(first, then.values, otherwise.values),
-        np.where(first, then.nulls, otherwise.nulls),
-        np.where(first, then.errors, otherwise.errors),
+        np.where(mask, then.values, otherwise.values),
+        np.where(mask, then.nulls, otherwise.nulls),
+        np.where(mask, then.errors, otherwise.errors),
     )
 
 
@@ -239,13 +239,13 @@ def _choose(condition: Cells, then: Cells, otherwise: Cells) -> Cells:
 
 
 def _and(a: Cells, b: Cells) -> Cells:
-    no = (~a.values & ~a.nulls) | (~b.values & ~b.nulls)
-    return Cells(~no, (a.nulls | b.nulls) & ~no, a.errors | b.errors)
+    is_false = (~a.values & ~a.nulls) | (~b.values & ~b.nulls)
+    return Cells(~is_false, (a.nulls | b.nulls) & ~is_false, a.errors | b.errors)
 
 
 def _or(a: Cells, b: Cells) -> Cells:
-    yes = (a.values & ~a.nulls) | (b.values & ~b.nulls)
-    return Cells(yes, (a.nulls | b.nulls) & ~yes, a.errors | b.errors)
+    is_true = (a.values & ~a.nulls) | (b.values & ~b.nulls)
+    return Cells(is_true, (a.nulls | b.nulls) & ~is_true, a.errors | b.errors)
 
 
 _SPECIAL: dict[str, Callable[..., Cells]] = {
@@ -280,7 +280,7 @@ def _null_by_zero(ufunc: Callable[..., Any]) -> _Vector:
 
 
 def _unless_least(ufunc: Callable[..., Any]) -> _Vector:
-    """The least integer has no positive counterpart."""
+    """Wraps a ufunc to flag the minimum int64, which has no positive counterpart, as an error."""
     return lambda a: (ufunc(a), None, a == np.iinfo(np.int64).min)
 
 

@@ -1,4 +1,4 @@
-"""Compiles expressions for single rows, as requests and streams need them.
+"""Compiles expressions into functions over single rows, for requests and streams.
 
 Values are Python objects: null is ``None``, a time is an ``int`` in µs. ValueStateError means the
 state ``error``. A property test compares the results with those of ``compile_columns``.
@@ -21,10 +21,10 @@ RowFunction = Callable[[Mapping[str, Any], int], Any]
 
 
 def compile_row(expr: Expr, schema: Mapping[str, DType]) -> RowFunction:
-    """A function of (row, q in µs) that returns the value of ``expr``.
+    """Compiles an expression into a function of (row, query time in µs).
 
-    The row has the value of a column as ``x`` and that of a feature as ``@x``. Compiling can raise
-    DefinitionError, the function ValueStateError.
+    The row holds columns as ``x`` and features as ``@x``. Compiling can raise DefinitionError, and
+    the compiled function can raise ValueStateError.
     """
     return _compile(typed(expr, schema))
 
@@ -46,35 +46,35 @@ def _compile(value: Typed) -> RowFunction:
 
 
 def _strict(function: Callable[..., Any], args: list[RowFunction]) -> RowFunction:
-    """Null if any argument is null, else the function's value."""
+    """Wraps a function so that it returns null if any argument is null."""
     if len(args) == 1:
         return _strict_unary(function, args[0])
     if len(args) == 2:
         return _strict_binary(function, *args)
 
-    def many(row: Mapping[str, Any], q: int) -> Any:
+    def evaluate(row: Mapping[str, Any], q: int) -> Any:
         values = [arg(row, q) for arg in args]
         return None if any(value is None for value in values) else function(*values)
 
-    return many
+    return evaluate
 
 
 def _strict_unary(function: Callable[..., Any], arg: RowFunction) -> RowFunction:
-    def one(row: Mapping[str, Any], q: int) -> Any:
+    def evaluate(row: Mapping[str, Any], q: int) -> Any:
         value = arg(row, q)
         return None if value is None else function(value)
 
-    return one
+    return evaluate
 
 
 def _strict_binary(
     function: Callable[..., Any], left: RowFunction, right: RowFunction
 ) -> RowFunction:
-    def two(row: Mapping[str, Any], q: int) -> Any:
+    def evaluate(row: Mapping[str, Any], q: int) -> Any:
         a, b = left(row, q), right(row, q)
         return None if a is None or b is None else function(a, b)
 
-    return two
+    return evaluate
 
 
 def _is_null(args: list[RowFunction]) -> RowFunction:
@@ -83,11 +83,11 @@ def _is_null(args: list[RowFunction]) -> RowFunction:
 
 
 def _fill_null(args: list[RowFunction]) -> RowFunction:
-    first, second = args
+    arg, fallback = args
 
     def fill(row: Mapping[str, Any], q: int) -> Any:
-        value = first(row, q)
-        return second(row, q) if value is None else value
+        value = arg(row, q)
+        return fallback(row, q) if value is None else value
 
     return fill
 
@@ -98,20 +98,20 @@ def _choose(args: list[RowFunction]) -> RowFunction:
 
 
 def _logic(decisive: bool) -> Callable[[list[RowFunction]], RowFunction]:
-    """``and`` if one False decides, ``or`` if one True does; undecided, a null gives null."""
+    """Builds three-valued ``and`` (if ``decisive`` is False) or ``or`` (if it is True)."""
 
-    def compiled(args: list[RowFunction]) -> RowFunction:
+    def build(args: list[RowFunction]) -> RowFunction:
         left, right = args
 
-        def combined(row: Mapping[str, Any], q: int) -> Any:
+        def evaluate(row: Mapping[str, Any], q: int) -> Any:
             a, b = left(row, q), right(row, q)
             if a is decisive or b is decisive:
                 return decisive
             return None if a is None or b is None else not decisive
 
-        return combined
+        return evaluate
 
-    return compiled
+    return build
 
 
 _SPECIAL: dict[str, Callable[[list[RowFunction]], RowFunction]] = {

@@ -14,7 +14,7 @@ from tondo.features.values.naming import did_you_mean
 DEEPEST, LARGEST = 100, 10_000
 
 
-def check_size(place: str, expr: Expr) -> None:
+def check_size(context: str, expr: Expr) -> None:
     """Raises DefinitionError for an expression that is too deep or large for recursive code."""
     nodes, level = 0, [expr]
     for _ in range(DEEPEST):
@@ -24,7 +24,7 @@ def check_size(place: str, expr: Expr) -> None:
             break
     if level:
         raise DefinitionError(
-            f"{place} is more than {DEEPEST} operations deep, or has more than {LARGEST}",
+            f"{context} is more than {DEEPEST} operations deep, or has more than {LARGEST}",
             "Move parts of it to separate features, and use them with ref('…').",
         )
 
@@ -37,7 +37,7 @@ def read_features(expr: Expr) -> tuple[str, ...]:
 def evaluation_order(
     place: str, derived: Mapping[str, Expr], aggregated: Collection[str]
 ) -> tuple[str, ...]:
-    """The derived features, each after those it reads; references to other views are ignored.
+    """Returns the derived features in dependency order, ignoring references to other views.
 
     Raises DefinitionError for an unknown feature and for a cycle.
     """
@@ -48,7 +48,7 @@ def evaluation_order(
 
 
 def _visit(
-    place: str,
+    view: str,
     derived: Mapping[str, Expr],
     aggregated: Collection[str],
     path: tuple[str, ...],
@@ -57,25 +57,25 @@ def _visit(
     name = path[-1]
     if name in path[:-1]:
         raise DefinitionError(
-            f"{place}:{name} depends on itself: {' → '.join(path)}",
+            f"{view}:{name} depends on itself: {' → '.join(path)}",
             "Make one of them read an aggregation instead.",
         )
     if name in order or name in aggregated or ":" in name:
         return
     if name not in derived:
         raise DefinitionError(
-            f"{place}:{path[-2]} refers to {name!r}, which the view does not have",
+            f"{view}:{path[-2]} refers to {name!r}, which the view does not have",
             did_you_mean(name, (*derived, *aggregated), "features"),
         )
     for read in read_features(derived[name]):
-        _visit(place, derived, aggregated, (*path, read), order)
+        _visit(view, derived, aggregated, (*path, read), order)
     order[name] = None
 
 
 def needed_for(
     features: Collection[str], derived: Mapping[str, Expr], order: tuple[str, ...]
 ) -> set[str]:
-    """These features and everything that they are derived from."""
+    """Returns these features and their transitive dependencies."""
     needed = set(features)
     for name in reversed(order):
         if name in needed:
@@ -93,7 +93,7 @@ def changing_with_time(derived: Sequence[tuple[str, Expr]]) -> set[str]:
 
 
 def infer_in_order(
-    place: str,
+    view: str,
     derived: Mapping[str, Expr],
     order: tuple[str, ...],
     schema: Mapping[str, DType],
@@ -101,18 +101,18 @@ def infer_in_order(
     """The types of derived features over ``schema``. Raises DefinitionError naming the feature."""
     dtypes = dict(schema)
     for name in order:
-        with located(f"{place}:{name}"):
+        with located(f"{view}:{name}"):
             dtypes[f"@{name}"] = infer(derived[name], dtypes)
     return {name: dtypes[f"@{name}"] for name in order}
 
 
 @contextmanager
-def located(place: str) -> Iterator[None]:
-    """Adds a location in the definitions to a DefinitionError."""
+def located(context: str) -> Iterator[None]:
+    """Prefixes any DefinitionError raised in the block with a location, such as a feature name."""
     try:
         yield
     except DefinitionError as error:
-        raise DefinitionError(f"{place}: {error.what}", error.hint) from None
+        raise DefinitionError(f"{context}: {error.what}", error.hint) from None
 
 
 def renamed_refs(expr: Expr, names: Mapping[str, str]) -> Expr:

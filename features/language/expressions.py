@@ -65,12 +65,12 @@ _INCOMPLETE = "when() is incomplete", "Write when(…).then(…).otherwise(…).
 
 
 def refused(what: str, hint: str) -> Callable[..., NoReturn]:
-    """A method for an operator that cannot work; it raises DefinitionError with a hint."""
+    """Returns an operator method that always raises DefinitionError with this message and hint."""
 
-    def refuse(*_: Any) -> NoReturn:
+    def fail(*_: Any) -> NoReturn:
         raise DefinitionError(what, hint)
 
-    return refuse
+    return fail
 
 
 def _unsupported(operator: str, hint: str) -> Callable[..., NoReturn]:
@@ -87,7 +87,7 @@ def _reflected(op: str) -> Callable[[Expr, Any], Expr]:
 
 
 class Expr(SuggestsMethods):
-    """A node of the feature language. Creating one computes nothing."""
+    """A lazy expression in the feature language, such as ``col("price") * col("quantity")``."""
 
     __slots__ = ()
     _noun = "an expression"
@@ -107,7 +107,7 @@ class Expr(SuggestsMethods):
     __gt__, __ge__ = _operator("gt"), _operator("ge")
 
     def __array_ufunc__(self, ufunc: np.ufunc, method: str, *inputs: Any, **options: Any) -> Expr:
-        """Lets a NumPy scalar stand on the left of an operator; refuses NumPy's functions."""
+        """Allows a NumPy scalar as the left operand, and rejects other NumPy functions."""
         left = inputs[0]
         if isinstance(left, np.ndarray) and left.ndim == 0:  # comparisons wrap their scalar
             left = left[()]
@@ -159,7 +159,7 @@ class Expr(SuggestsMethods):
     __xor__ = __rxor__ = _unsupported("^", "Use != between two conditions.")
     __matmul__ = __rmatmul__ = _unsupported("@", "Use dot(a, b).")
     __divmod__ = __rdivmod__ = _unsupported("divmod()", "Use // and %.")
-    __pos__ = _unsupported("a leading +", "Leave it out.")
+    __pos__ = _unsupported("a leading +", "Remove the +.")
     __lshift__ = __rlshift__ = __rshift__ = __rrshift__ = _unsupported(
         "<< and >>", "Use * or // with a power of two."
     )
@@ -173,7 +173,7 @@ class Expr(SuggestsMethods):
         return ~self.is_null()
 
     def fill_null(self, value: Any) -> Expr:
-        """The value, or ``value`` where it is null."""
+        """Replaces nulls with ``value``, a constant or an expression."""
         return _call("fill_null", self, value)
 
     def is_in(self, values: Iterable[Any], *more: Any) -> Expr:
@@ -194,7 +194,7 @@ class Expr(SuggestsMethods):
         return Call("is_in", (self, *constants))
 
     def cast(self, to: Any) -> Expr:
-        """The value as another type; one that does not fit has the state ``error``.
+        """Casts to the type ``to``. A value that cannot be converted gets the ``error`` state.
 
         Casts between times and integers count microseconds since 1970. For a column of seconds,
         write ``(col("x") * 1_000_000).cast(datetime)``.
@@ -206,7 +206,7 @@ class Expr(SuggestsMethods):
         return _call("abs", self)
 
     def log(self) -> Expr:
-        """The natural logarithm; null at and below zero."""
+        """The natural logarithm; null for zero and negative values."""
         return _call("log", self)
 
     def sqrt(self) -> Expr:
@@ -224,7 +224,7 @@ class Expr(SuggestsMethods):
     def clip(self, low: Any = None, high: Any = None) -> Expr:
         """The value limited to ``[low, high]``; None means no bound, NaN stays NaN."""
         if low is None and high is None:
-            raise DefinitionError("clip(None, None) changes nothing", "Give at least one bound.")
+            raise DefinitionError("clip(None, None) changes nothing", "Pass at least one bound.")
         if low is None:
             return when(self > high).then(high).otherwise(self)
         if high is None:
@@ -232,15 +232,15 @@ class Expr(SuggestsMethods):
         return _call("clip", self, low, high)
 
     def lower(self) -> Expr:
-        """The text in lower case (Unicode)."""
+        """The string in lower case (Unicode)."""
         return _call("lower", self)
 
     def upper(self) -> Expr:
-        """The text in upper case (Unicode)."""
+        """The string in upper case (Unicode)."""
         return _call("upper", self)
 
     def length(self) -> Expr:
-        """The number of code points of a text, or of the elements of a list."""
+        """The number of code points in a string, or of elements in a list."""
         return _call("length", self)
 
     def contains(self, text: str) -> Expr:
@@ -248,7 +248,7 @@ class Expr(SuggestsMethods):
         return Call("contains", (self,), (_text(text),))
 
     def starts_with(self, text: str) -> Expr:
-        """True where the value begins with ``text``."""
+        """True where the value starts with ``text``."""
         return Call("starts_with", (self,), (_text(text),))
 
     def ends_with(self, text: str) -> Expr:
@@ -256,19 +256,19 @@ class Expr(SuggestsMethods):
         return Call("ends_with", (self,), (_text(text),))
 
     def strip(self) -> Expr:
-        """The text without leading and trailing white space."""
+        """The string without leading and trailing whitespace."""
         return _call("strip", self)
 
     def substring(self, start: int, count: int) -> Expr:
-        """``count`` code points from position ``start``, which counts from 0."""
+        """The substring of ``count`` code points from the zero-based index ``start``."""
         bounds = _whole("substring", start, 0), _whole("substring", count, 0)
         return Call("substring", (self,), bounds)
 
     def in_zone(self, zone: str | ZoneInfo | Expr) -> Expr:
-        """The time in a time zone, for a calendar part: ``t.in_zone("Asia/Tokyo").hour()``.
+        """Sets the time zone for a calendar part, as in ``t.in_zone("Asia/Tokyo").hour()``.
 
         ``zone`` is an IANA name, or an expression that gives one for each row. An unknown name is
-        refused if it is a constant, and gives the state ``error`` otherwise.
+        rejected if it is a constant, and gives the state ``error`` otherwise.
         """
         name = wrap(zone.key if isinstance(zone, ZoneInfo) else zone)
         if isinstance(name, Lit):
@@ -308,7 +308,7 @@ class Expr(SuggestsMethods):
         return Call("hash_bucket", (self,), (_whole("hash_bucket", buckets, 1),))
 
     def names(self) -> tuple[str, ...]:
-        """The names that it reads, once each: ``x`` for a column, ``@x`` for a feature."""
+        """The distinct names the expression reads: ``x`` for a column, ``@x`` for a feature."""
         names = (
             node.name if isinstance(node, Col) else f"@{node.name}"
             for node in walk(self)
@@ -335,7 +335,7 @@ class Ref(Expr):
 class Lit(Expr):
     """A constant. A time is stored as µs, with ``time`` as ``dtype``.
 
-    ``is_new`` is false for a constant that was read from storage, which must never be refused.
+    ``is_new`` is false for a constant that was read from storage, which must never be rejected.
     """
 
     value: Scalar
@@ -345,9 +345,9 @@ class Lit(Expr):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DurationLit(Lit):
-    """A number that was written as a duration; ``unit`` is the µs that 1 stands for.
+    """A duration constant. ``unit`` is the size of its unit in µs.
 
-    It is 0 for a constant such as ``100 / hours(1)``, which is no length of time.
+    ``unit`` is 0 for a constant such as ``100 / hours(1)``, which is not a duration.
     """
 
     unit: int = 1
@@ -355,7 +355,7 @@ class DurationLit(Lit):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class QueryTime(Expr):
-    """The time q for which the feature is computed."""
+    """The time as of which the feature is computed."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -368,12 +368,12 @@ class Call(Expr):
 
 
 def col(name: str) -> Expr:
-    """A column of the source, or a field of the request."""
+    """Refers to a source column or a request field by name, as in ``col("amount")``."""
     return Col(_named("col", name))
 
 
 def ref(name: str) -> Expr:
-    """Another feature: ``feature`` of the same view, or ``view:feature`` in a request view."""
+    """Refers to a ``feature`` of the same view or, in a request view, to ``view:feature``."""
     return Ref(_named("ref", name))
 
 
@@ -384,7 +384,7 @@ def _named(kind: str, name: Any) -> str:
 
 
 def query_time() -> Expr:
-    """The time q for which the feature is computed."""
+    """The time as of which the feature is computed: the request time or the spine row's time."""
     return QueryTime()
 
 
@@ -431,23 +431,23 @@ def micros(moment: datetime) -> int:
 
 def is_unicode(text: str) -> bool:
     """Whether the text can be encoded as UTF-8; a lone surrogate cannot."""
-    return not any("\ud800" <= letter <= "\udfff" for letter in text)
+    return not any("\ud800" <= char <= "\udfff" for char in text)
 
 
 def _text(value: Any) -> str:
     if isinstance(value, str) and is_unicode(value):
-        return str.__str__(value)  # of an enum's member, str() may give the name
+        return str.__str__(value)  # str() of an enum member may return its name
     raise DefinitionError(f"{value!r} is not valid text", "Use a str without lone surrogates.")
 
 
-def _whole(operation: str, value: Any, least: int) -> int:
-    if type(value) is int and value >= least and fits(value):
+def _whole(operation: str, value: Any, minimum: int) -> int:
+    if type(value) is int and value >= minimum and fits(value):
         return value
-    raise DefinitionError(f"{operation}() does not accept {value!r}", f"Use an int >= {least}.")
+    raise DefinitionError(f"{operation}() does not accept {value!r}", f"Use an int >= {minimum}.")
 
 
 def wrap(value: Any) -> Expr:
-    """The value itself if it is an expression, else a constant."""
+    """Wraps a constant in a literal. Returns an expression unchanged."""
     return value if isinstance(value, Expr) else lit(value)
 
 
@@ -504,7 +504,7 @@ def refuse_incomplete(value: Any) -> None:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class When(_Builder):
-    """The result of ``when(…)``: a condition, still without values."""
+    """The result of ``when(…)``, which must be followed by ``then()``."""
 
     condition: Expr
     previous: Then | None = None
@@ -516,14 +516,14 @@ class When(_Builder):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Then(_Builder):
-    """The result of ``when(…).then(…)``: a condition, still without its other value."""
+    """The result of ``when(…).then(…)``, to be followed by ``when()`` or ``otherwise()``."""
 
     condition: Expr
     value: Expr
     previous: Then | None = None
 
     def when(self, condition: Expr) -> When:
-        """Another case, for where no earlier condition is true."""
+        """Adds a case that applies if no earlier condition is true."""
         return When(wrap(condition), self)
 
     def otherwise(self, value: Any) -> Expr:
@@ -537,7 +537,13 @@ def when(condition: Expr) -> When: ...
 @overload
 def when(condition: Expr, then: Any, otherwise: Any) -> Expr: ...
 def when(condition: Expr, then: Any = _LEFT_OUT, otherwise: Any = _LEFT_OUT) -> When | Expr:
-    """``when(c).then(x).otherwise(y)``, or ``when(c, x, y)``; a null condition counts as false."""
+    """Builds a conditional expression: ``when(c).then(x).otherwise(y)`` or ``when(c, x, y)``.
+
+    Args:
+        condition: A bool expression. Null counts as false.
+        then: The value if the condition is true.
+        otherwise: The value if the condition is false or null.
+    """
     incomplete = When(wrap(condition))
     if then is _LEFT_OUT and otherwise is _LEFT_OUT:
         return incomplete

@@ -1,4 +1,4 @@
-"""The operations of the feature language on single values and lists, for both compiled forms.
+"""Scalar and list operations shared by the row and column compilers.
 
 Arguments are never null, because the compiled forms handle nulls. A result of ``None`` is null;
 ValueStateError means the state ``error``.
@@ -59,7 +59,7 @@ def _floats(values: Numbers) -> Floats:
 
 
 def _dot(x: Floats, y: Floats) -> float:
-    # NumPy sums in a fixed order, so results are reproducible. That of BLAS depends on the CPU.
+    # NumPy sums in a fixed order, so results are reproducible. BLAS's order depends on the CPU.
     with np.errstate(all="ignore"):
         return float(np.add.reduce(x * y))
 
@@ -117,7 +117,7 @@ def geo_distance(lat1: float, lon1: float, lat2: float, lon2: float) -> float:
 
 
 def date_of(days: Any) -> tuple[Any, Any, Any]:
-    """Year, month and day of day numbers since 1970, ints or arrays (Hinnant's civil_from_days)."""
+    """Converts days since 1970 (int or array) to year, month, day (Hinnant's civil_from_days)."""
     shifted = days + 719_468
     day_of_era = shifted % 146_097
     year_of_era = (
@@ -138,7 +138,7 @@ TIME_PARTS: dict[str, Callable[[Any], Any]] = {
     "weekday": lambda t: (t // DAY + 3) % 7,
     "year": lambda t: date_of(t // DAY)[0],
 }
-"""The parts of a time in µs, or of an array of times."""
+"""Functions that extract calendar parts from a time in µs, or from an array of times."""
 
 
 def clip(value: Any, low: Any, high: Any) -> Any:

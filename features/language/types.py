@@ -43,7 +43,7 @@ def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
 
 
 def typed(expr: Expr, schema: Mapping[str, DType]) -> Typed:
-    """``expr`` with every node's type, and conversions where operands differ."""
+    """Annotates every node with its type, and inserts casts where operand types differ."""
     if isinstance(expr, (Col, Ref)):
         return Typed(expr, _lookup(expr, schema))
     if isinstance(expr, Lit):
@@ -58,12 +58,12 @@ def typed(expr: Expr, schema: Mapping[str, DType]) -> Typed:
 
 
 def _refuse_local_time(expr: Expr) -> None:
-    """A time does not carry its zone, so anything but a calendar part would read it as UTC."""
+    """Rejects ``in_zone()`` without a calendar part; other operations would treat it as UTC."""
     if isinstance(expr, Call) and expr.op == "in_zone":
         raise DefinitionError(
             "in_zone() must be followed by a calendar part",
-            "Write, for example, in_zone(…).hour(). To compare, subtract or store times, leave "
-            "out in_zone(): they are the same instants in every zone.",
+            "Write, for example, in_zone(…).hour(). To compare, subtract or store times, remove "
+            "in_zone(): they are the same instants in every zone.",
         )
 
 
@@ -79,14 +79,14 @@ def _lookup(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
     if name in schema:
         return schema[name]
     kind = "column" if isinstance(expr, Col) else "feature"
-    known = [key.removeprefix("@") for key in schema if key.startswith("@") == (kind == "feature")]
+    names = [key.removeprefix("@") for key in schema if key.startswith("@") == (kind == "feature")]
     raise DefinitionError(
-        f"there is no {kind} {expr.name!r} here", did_you_mean(expr.name, known, f"{kind}s")
+        f"{kind} {expr.name!r} not found", did_you_mean(expr.name, names, f"{kind}s")
     )
 
 
 def convert(value: Typed, to: DType) -> Typed:
-    """The same value as another type, by an explicit conversion node."""
+    """Wraps a value in a cast node, unless it already has the target type."""
     if value.dtype == to:
         return value
     if value.dtype == NULL:
@@ -104,8 +104,8 @@ def unify(op: str, args: tuple[Typed, ...]) -> tuple[DType, tuple[Typed, ...]]:
     elif not kinds:
         raise DefinitionError(f"all arguments of {_shown(op)} are null", "Cast one of them.")
     else:
-        what = f"{_shown(op)} mixes {' and '.join(sorted(kinds))}"
-        raise DefinitionError(what, _how_to_mix(kinds))
+        message = f"{_shown(op)} mixes {' and '.join(sorted(kinds))}"
+        raise DefinitionError(message, _how_to_mix(kinds))
     return dtype, tuple(convert(arg, dtype) for arg in args)
 
 
@@ -118,7 +118,7 @@ def _how_to_mix(kinds: set[DType]) -> str:
             "days(7). To move a time, add a duration: col('at') + days(7)."
         )
     if kinds == {"str", "time"}:
-        return "Write a time as datetime(2024, 1, 1, tzinfo=UTC), or cast a column of texts."
+        return "Write a time as datetime(2024, 1, 1, tzinfo=UTC), or cast a string column."
     if kinds == {"str", "float"}:
         return "Cast one side to the type of the other. Write a duration as days(3), not as text."
     return "Cast one side to the type of the other."
@@ -142,7 +142,7 @@ def _arithmetic(expr: Call, args: tuple[Typed, ...]) -> Typed:
         raise _refuse(
             expr.op,
             tuple(arg.dtype for arg in args),
-            "numbers; + also accepts strings, and - two times",
+            "numbers (+ also accepts strings, and - also accepts two times)",
         )
     if expr.op == "div":
         return Typed(expr, "float", tuple(convert(arg, "float") for arg in args))
@@ -192,9 +192,10 @@ def _accepts(
     null_as: DType = NULL,
     converted: bool = False,
 ) -> Rule:
-    """The rule for operations whose arguments have these types; by default the result has theirs.
+    """Returns a type rule for operations whose arguments must have an ``accepted`` type.
 
-    Nulls get the type ``null_as``. If ``converted``, the arguments are converted to the result's.
+    The result type defaults to the first argument's type. Nulls get the type ``null_as``. If
+    ``converted`` is true, the arguments are cast to the result type.
     """
 
     def rule(expr: Call, args: tuple[Typed, ...]) -> Typed:
@@ -228,7 +229,7 @@ def _how_to_cast(source: DType, target: DType) -> str:
     if (source, target) == ("float", "time"):
         return "For seconds since 1970, write (col('x') * 1e6).floor().cast(int).cast(datetime)."
     targets = sorted(to for of, to in CASTS if of == source)
-    return f"It can be cast to {', '.join(targets)}." if targets else "Cast single values."
+    return f"It can be cast to {', '.join(targets)}." if targets else "Only scalars can be cast."
 
 
 def _try_constant(constant: Lit, source: DType, target: DType) -> None:
@@ -290,7 +291,7 @@ def can_fail(value: Typed) -> bool:
 
 
 def failure_causes(value: Typed) -> Iterator[str]:
-    """What can give the expression the state ``error``, in words; causes may repeat."""
+    """Yields a description of each way the expression can fail. Causes may repeat."""
     for arg in value.args:
         yield from failure_causes(arg)
     node = value.node

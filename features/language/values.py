@@ -14,8 +14,8 @@ from tondo.features.language.expressions import fits, is_unicode, micros
 from tondo.features.values.dtypes import DType, element_of
 
 
-def checked_value(place: str, value: Any, dtype: DType) -> Any:
-    """The value as in rows: null is None, a time is in µs, and an int is accepted for a float.
+def checked_value(context: str, value: Any, dtype: DType) -> Any:
+    """Validates a value and converts it to row form: times to µs, and ints to floats if needed.
 
     Raises BadInput for a value of another type; other types are never cast.
     """
@@ -24,14 +24,14 @@ def checked_value(place: str, value: Any, dtype: DType) -> Any:
     if value is None:
         return None
     if dtype == "list<float>" and isinstance(value, list) and set(map(type, value)) == {float}:
-        return value  # an embedding, without a check of its own for every number
+        return value  # fast path for embeddings
     if dtype.startswith("list<") and isinstance(value, (list, tuple)):
-        return [checked_value(place, item, element_of(dtype)) for item in value]
+        return [checked_value(context, item, element_of(dtype)) for item in value]
     if dtype.startswith("map<") and isinstance(value, Mapping):
-        return {k: checked_value(place, v, element_of(dtype)) for k, v in value.items()}
+        return {k: checked_value(context, v, element_of(dtype)) for k, v in value.items()}
     if dtype in _FORMS and _FORMS[dtype][0](value):
         return _FORMS[dtype][1](value)
-    raise BadInput(f"{place}: {value!r} is not {dtype}", f"Use a value of type {dtype}.")
+    raise BadInput(f"{context}: {value!r} is not {dtype}", f"Use a value of type {dtype}.")
 
 
 def _is_int(value: Any) -> bool:

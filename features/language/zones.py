@@ -1,4 +1,4 @@
-"""Local times, for ``in_zone``: one time zone database and one look-up for rows and columns.
+"""Local time conversion for ``in_zone``, shared by the row and column compilers.
 
 Zones come from the ``tzdata`` package and never from the operating system, whose copy can differ
 between the machine that trains a model and the one that serves it.
@@ -66,7 +66,7 @@ def zone_names() -> frozenset[str]:
 
 
 def check_zone(name: str) -> None:
-    """Raises DefinitionError unless the name is that of a time zone."""
+    """Raises DefinitionError for an unknown time zone name."""
     if name not in zone_names():
         raise DefinitionError(
             f"in_zone({name!r}): unknown time zone",
@@ -103,7 +103,7 @@ def _offset(zone: ZoneInfo, second: int) -> int:
 
 
 def local_time(time: int, zone: str) -> int:
-    """What the clocks of a zone show at a time, both in µs since 1970.
+    """Converts a UTC time to a zone's wall-clock time, both in µs since 1970.
 
     Raises ValueStateError for an unknown zone, and for a result beyond 64 bits.
     """
@@ -114,7 +114,7 @@ def local_time(time: int, zone: str) -> int:
 
 
 def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, None, Mask]:
-    """``local_time`` for columns: the values, no new nulls, and the rows that are errors."""
+    """Converts a column to local times. Returns the values, None (no nulls) and an error mask."""
     names = zones.tolist()
     codes = {name: code for code, name in enumerate(dict.fromkeys(names))}
     zone_codes = np.fromiter(map(codes.__getitem__, names), np.int32, len(names))

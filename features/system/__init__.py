@@ -1,1 +1,1 @@
-"""What every package needs of its surroundings: time, files, processes and servers."""
+"""Shared system utilities for time, files, processes and servers."""

@@ -1,4 +1,4 @@
-"""The last line of defense: turns the exceptions of libraries into errors of the platform.
+"""Converts unhandled library exceptions into Tondo errors at the public API boundary.
 
 Code that knows what went wrong raises a specific error itself. What arrives here is either a
 failure of the operating system, a missing package, or a bug.
@@ -24,7 +24,7 @@ Value = TypeVar("Value")
 _LIBRARY_FOLDERS = frozenset({"site-packages", "dist-packages"})
 _OS_HINTS: tuple[tuple[Any, str], ...] = (
     (FileNotFoundError, "Check the path. If a folder is missing, create it first."),
-    (IsADirectoryError, "Name a file, not a folder."),
+    (IsADirectoryError, "Pass a file, not a folder."),
     (NotADirectoryError, "Check the path: a part of it is a file, not a folder."),
     (PermissionError, "Choose another path, or change its permissions."),
     (ConnectionError | TimeoutError, "Check that the server is running, and try again."),
@@ -39,7 +39,7 @@ _FIELDS: dict[type[Exception], tuple[str, ...]] = {
 
 
 class WrappedError(TondoError):
-    """Stands for an exception of a library or the operating system, which is its ``__cause__``.
+    """Wraps a library or operating system exception, which is its ``__cause__``.
 
     It is also an instance of that exception's class, so ``except ValueError`` and ``except
     FileNotFoundError`` still catch it.
@@ -50,10 +50,10 @@ class WrappedError(TondoError):
         self.what, self.hint, self.args = what, hint, (what, hint)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        own, *others = type(self).__bases__
+        wrapper_class, *others = type(self).__bases__
         if not others:
             return type(self), (self.what, self.hint)
-        return _create, (own, others[0], self.what, self.hint)
+        return _create, (wrapper_class, others[0], self.what, self.hint)
 
 
 class Unexpected(WrappedError):
@@ -61,7 +61,7 @@ class Unexpected(WrappedError):
 
 
 def wrapped(error: Exception, explanation: tuple[str, str] | None = None) -> TondoError:
-    """The exception as a TondoError that keeps its class, its attributes and its traceback.
+    """Wraps an exception in a TondoError, preserving its class, attributes and traceback.
 
     The ``explanation`` is a message and a hint for an exception that would be unexpected otherwise.
     """
@@ -69,13 +69,13 @@ def wrapped(error: Exception, explanation: tuple[str, str] | None = None) -> Ton
         return error
     kind: type[WrappedError] = WrappedError
     if isinstance(error, OSError):
-        place = f"{error.filename}: " if error.filename else ""
-        what = f"{place}{error.strerror or error}"
+        prefix = f"{error.filename}: " if error.filename else ""
+        what = f"{prefix}{error.strerror or error}"
         what = what or summary_of(error)
         hint = next(hint for base, hint in _OS_HINTS if isinstance(error, base))
     elif isinstance(error, MemoryError):
         what = f"not enough memory: {error}".removesuffix(": ")
-        hint = "Work on fewer rows at a time, or use a machine with more memory."
+        hint = "Process fewer rows at a time, or use a machine with more memory."
     elif isinstance(error, OverflowError) and "date value out of range" in str(error):
         what = "a time is outside the years 1 to 9999"
         hint = "Check the unit of numbers that become times, and durations added to 9999-12-31."
@@ -119,7 +119,7 @@ def summary_of(error: BaseException) -> str:
 def is_from_user_code(error: BaseException) -> bool:
     """Whether a caught exception came through the user's code, such as a generator of rows."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
-    return any(map(_is_user_code, frames[1:]))  # the first one has caught it
+    return any(map(_is_user_code, frames[1:]))  # skip the frame that caught the error
 
 
 def _is_user_code(frame: FrameType) -> bool:
@@ -132,22 +132,22 @@ def _is_user_code(frame: FrameType) -> bool:
 
 
 def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]:
-    """Makes a public function raise only TondoErrors, also from an iterator that it returns.
+    """Decorates a public function so that it, and any iterator it returns, raises TondoErrors.
 
     Errors in the user's own code pass unchanged, and so does a call with the wrong arguments.
     """
 
     @wraps(function)
-    def guarded(*arguments: Arguments.args, **named: Arguments.kwargs) -> Value:
+    def wrapper(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Value:
         try:
-            result = function(*arguments, **named)
+            result = function(*args, **kwargs)
         except Exception as error:
             if _passes(error):
                 raise
-            raise wrapped(error, wrong_argument(function, arguments, named)) from error
+            raise wrapped(error, wrong_argument(function, args, kwargs)) from error
         return cast(Value, _guarded_items(result)) if isinstance(result, Iterator) else result
 
-    return guarded
+    return wrapper
 
 
 def _guarded_items(items: Iterator[Value]) -> Iterator[Value]:

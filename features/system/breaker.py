@@ -10,16 +10,16 @@ from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
 from tondo.features.system.clock import Clock
 
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 Work = Callable[[], None]
 
 _LAST_32 = (1 << 32) - 1
 _HALF = 16
-_TOO_SLOW = Unavailable("it took too long several times", "Check whether it is overloaded.")
+_TOO_SLOW = Unavailable("several calls took too long", "Check whether the server is overloaded.")
 
 
 def in_a_thread(work: Work) -> None:
-    """Runs the work in a thread of its own."""
+    """Runs a function in a new daemon thread."""
     threading.Thread(target=work, daemon=True).start()
 
 
@@ -29,14 +29,14 @@ def is_unavailable(error: BaseException) -> bool:
 
 
 class Breaker:
-    """Lets calls through while it is closed. While it is open, they fail with the last failure.
+    """A circuit breaker. While it is open, calls fail immediately with the last error.
 
-    It opens after ``failures`` in a row, or when half of the last 32 calls failed or took
-    ``slow_us``. While it is open, one call every ``pause_us`` is also run as a probe, in the
-    background. After ``probes`` successful ones in a row it closes.
+    It opens after ``failures`` consecutive failures, or when half of the last 32 calls failed or
+    took at least ``slow_us``. While it is open, one call every ``pause_us`` also runs in the
+    background as a probe. It closes after ``probes`` consecutive successful probes.
 
-    It also opens when failed calls have taken ``patience_us`` since the last success. That may be
-    bad luck, so the next call is a probe at once, and a single success closes it.
+    It also opens when failed calls have taken a total of ``patience_us`` since the last success.
+    That may be transient, so the next call probes immediately and a single success closes it.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class Breaker:
         self._pause = pause_us
         self._probes = probes
         self._is_failure = is_failure
-        self._beside = beside
+        self._run_in_background = beside
         self._failures_in_a_row = self._lost_us = self._good_probes = 0
         self._last_probe = self._last_success = 0
         self._bad_calls = 0  # one bit for each of the last 32 calls, set if it failed or was slow
@@ -71,7 +71,7 @@ class Breaker:
         """Whether none of the last 32 calls failed or was slow."""
         return not self.is_open and self._bad_calls == 0
 
-    def call(self, work: Callable[[], Answer], slow_us: int = 0) -> Answer:
+    def call(self, work: Callable[[], Result], slow_us: int = 0) -> Result:
         """Runs the work and returns its result. Raises Unavailable while the breaker is open.
 
         ``slow_us`` replaces the breaker's own limit for this call.
@@ -80,11 +80,11 @@ class Breaker:
         if not self.is_open:
             return self._done(work, slow)
         if self._is_due():
-            self._beside(lambda: self._try(work, slow))
+            self._run_in_background(lambda: self._try(work, slow))
         raise _as_unavailable(self._last_failure)
 
     def note(self, failure: BaseException | None, took_us: int, slow_us: int = 0) -> None:
-        """Records the outcome of a call; ``call`` does so by itself."""
+        """Records a call's outcome. ``call`` does this automatically."""
         # A caller's missed deadline is not a failure of the server, but the lost time counts.
         is_missed = isinstance(failure, DeadlinePassed)
         is_bad = took_us >= (slow_us or self._slow) or (failure is not None and not is_missed)
@@ -109,15 +109,15 @@ class Breaker:
                 self.is_open, self._good_probes = True, self._probes - 1
                 self._last_probe = now - self._pause
 
-    def _done(self, work: Callable[[], Answer], slow: int) -> Answer:
-        began, failure = self._clock.now(), None
+    def _done(self, work: Callable[[], Result], slow: int) -> Result:
+        start, failure = self._clock.now(), None
         try:
             return work()
         except Exception as error:
             failure = error if self._is_failure(error) else None
             raise
         finally:
-            self.note(failure, self._clock.now() - began, slow)
+            self.note(failure, self._clock.now() - start, slow)
 
     def _is_enough(self) -> bool:
         is_failing = self._failures_in_a_row >= self._max_failures
@@ -140,7 +140,7 @@ class Breaker:
 
 
 def _as_unavailable(last: BaseException) -> Unavailable:
-    """The last failure as a new error; the text of an unexpected exception is left out."""
+    """Converts the last failure to Unavailable, omitting an unexpected exception's message."""
     if isinstance(last, TondoError):
         return Unavailable(last.what, last.hint)
-    return Unavailable("it failed several times", "See the log for the reason.")
+    return Unavailable("several calls failed", "See the log for details.")

@@ -19,13 +19,13 @@ class ChildFailure:
 
     @classmethod
     def of(cls, error: Exception, *, default_what: str, default_hint: str) -> ChildFailure:
-        """Describes an error. The defaults apply unless it is a TondoError, which has its own."""
+        """Builds a report from an error, using the defaults unless it is a TondoError."""
         if isinstance(error, TondoError):
             return cls(error.what, error.hint, is_transient(error))
         return cls(default_what, default_hint, is_transient(error))
 
     def encode(self) -> bytes:
-        """Converts it to JSON."""
+        """Serializes the failure to JSON."""
         return orjson.dumps(self)
 
     @classmethod

@@ -27,9 +27,9 @@ def importing_tondo(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 async def end_with_parent(child: Process) -> None:
-    """Waits for a child, which is killed if this process ends first, even by SIGKILL.
+    """Waits for a child, which is killed if this process exits first, even by SIGKILL.
 
-    A shell waits for the end of a pipe that only this process holds open.
+    A shell waits for EOF on a pipe that only this process holds open.
     """
     import asyncio
 

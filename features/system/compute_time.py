@@ -1,4 +1,4 @@
-"""Counts the time that work takes on CPUs and GPUs, also in child processes and on a cluster."""
+"""Measures CPU and GPU time, including that of child processes and cluster workers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Result = TypeVar("Result")
 
 @dataclass(frozen=True, slots=True)
 class ComputeTime:
-    """Seconds that CPUs have computed, and seconds for which GPUs were reserved."""
+    """CPU seconds used and GPU seconds reserved."""
 
     cpu: float = 0.0
     gpu: float = 0.0
@@ -31,43 +31,43 @@ _workers: list[ComputeTime] = []
 
 
 def count(worker: ComputeTime) -> None:
-    """Adds what a worker on the cluster has taken for this process."""
+    """Records compute time that a cluster worker used on behalf of this process."""
     _workers.append(worker)
 
 
 def counted() -> ComputeTime:
-    """What all workers have taken for this process so far."""
+    """Returns the total compute time that workers have used on behalf of this process."""
     return sum(_workers, ComputeTime())
 
 
 def _spent() -> ComputeTime:
-    """What this process has taken so far, with its ended children and its workers."""
+    """Returns the total compute time of this process, its exited children and its workers."""
     return ComputeTime(sum(os.times()[:4])) + counted()
 
 
 @dataclass(frozen=True, slots=True)
 class Meter:
-    """Measures work from now on, in a process that reserves ``gpus`` for it."""
+    """Measures compute time from its creation, in a process that reserves ``gpus`` GPUs."""
 
     gpus: float = 0
     _before: ComputeTime = field(default_factory=_spent)
-    _began: float = field(default_factory=time.monotonic)
+    _start: float = field(default_factory=time.monotonic)
 
     def taken(self) -> ComputeTime:
-        """What this process, its ended children and its workers have taken since."""
-        held = self.gpus * (time.monotonic() - self._began)
-        return _spent() - self._before + ComputeTime(gpu=held)
+        """Returns the compute time used so far, including exited children and workers."""
+        gpu_seconds = self.gpus * (time.monotonic() - self._start)
+        return _spent() - self._before + ComputeTime(gpu=gpu_seconds)
 
 
 def measured(
     work: Callable[Arguments, Result], gpus: float = 0
 ) -> Callable[Arguments, tuple[Result, ComputeTime]]:
-    """The same work for a worker that reserves ``gpus``, which also returns what it has taken."""
+    """Wraps a function to also return its compute time on a worker that reserves ``gpus`` GPUs."""
 
     @wraps(work)
-    def run(*arguments: Arguments.args, **named: Arguments.kwargs) -> tuple[Result, ComputeTime]:
+    def run(*args: Arguments.args, **kwargs: Arguments.kwargs) -> tuple[Result, ComputeTime]:
         meter = Meter(gpus)
-        result = work(*arguments, **named)
+        result = work(*args, **kwargs)
         return result, meter.taken()
 
     return run

@@ -1,7 +1,7 @@
 """The deadline of the current request, checked wherever the request might wait.
 
 It is set once and kept in the request's context (``contextvars``), so no method between the HTTP
-layer and a store has to pass it on. Without a deadline, work may take any time.
+layer and a store has to pass it on. Without a deadline, there is no time limit.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Deadline:
         if self._clock.now() >= self.until:
             raise DeadlinePassed(
                 "the request's deadline passed before its response was ready",
-                "Allow it more time, or send fewer rows at once.",
+                "Increase the timeout, or send fewer rows per request.",
             )
 
 

@@ -1,4 +1,4 @@
-"""Optional modules: the extra that has each, and the command that installs it."""
+"""Maps optional modules to the package extras that install them."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ EXTRAS = {
 
 
 def how_to_install(module: str | None) -> str:
-    """The hint for a missing module; "" if no extra has it."""
+    """Returns the install hint for a missing module, or "" if no extra provides it."""
     extra = EXTRAS.get((module or "").partition(".")[0])
     return f'Run: pip install "tondo[{extra}]"' if extra else ""
 

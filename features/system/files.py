@@ -1,4 +1,4 @@
-"""Files that are on disk as a whole once they are written, whatever fails."""
+"""Atomic and durable file writes."""
 
 from __future__ import annotations
 
@@ -63,9 +63,9 @@ def write_file(path: Path, data: bytes | bytearray) -> None:
 
 
 def fixed(path: Path, text: str) -> str:
-    """The text in a file that never changes, which is created with ``text`` if it is missing.
+    """Reads a write-once file, creating it with ``text`` if it does not exist.
 
-    So later processes can compare their setting with the first one. Raises Unavailable.
+    This lets later processes compare their setting with the original. Raises Unavailable.
     """
     with storage(path.parent):
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -76,13 +76,13 @@ def fixed(path: Path, text: str) -> str:
 
 
 def read_password(path: str, server: str) -> str:
-    """The password for a server, from a file of its own. Raises BadInput if it cannot be read."""
+    """Reads a server's password from a file. Raises BadInput if it cannot be read."""
     try:
         return Path(path).read_text().strip()
     except OSError as error:
         raise BadInput(
             f"the password of {server} cannot be read: {error}",
-            "Put the password, alone on one line, into that file.",
+            "Store the password in that file, on a single line.",
         ) from None
 
 

@@ -1,7 +1,7 @@
-"""Opens the lake's files: on a disk, or in an object storage through PyArrow.
+"""Opens lake files on local disk or in object storage, through PyArrow.
 
-Credentials, endpoint and region of a storage are found as its own tools find them: in the
-environment, a profile or a role. PyArrow does so itself, except for Azure's connection string.
+Credentials, endpoint and region come from the provider's usual sources: the environment, a profile
+or a role. PyArrow handles all of these except Azure's connection string.
 """
 
 from __future__ import annotations
@@ -19,21 +19,20 @@ from pyarrow.fs import FileSystem, LocalFileSystem
 _DISK = LocalFileSystem()
 _LOCAL = "file://"
 _AHEAD = 8
-"""So many files on an object storage are read at once, because most of the time is waiting."""
+"""The number of concurrent reads from object storage, where latency dominates."""
 _File = TypeVar("_File")
-_Read = TypeVar("_Read")
+_Result = TypeVar("_Result")
 _GOOGLE = "?retry_limit_seconds=60"
 _OPTIONS = {"s3": "?allow_delayed_open=true", "gs": _GOOGLE, "gcs": _GOOGLE}
-"""PyArrow would send three requests to S3 for each small file instead of one, and would try for 15
-minutes to reach Google."""
+"""Without these, PyArrow sends S3 three requests per small file and retries GCS for 15 minutes."""
 
 
 def file_system(location: str) -> tuple[FileSystem, str]:
     """The file system of a path or URL, and the path in it."""
-    scheme, is_url, place = location.partition("://")
+    scheme, is_url, address = location.partition("://")
     if not is_url or scheme == "file":
         return _DISK, location.removeprefix(_LOCAL)
-    bucket, _, path = place.partition("/")
+    bucket, _, path = address.partition("/")
     files, root = _storage(scheme, bucket)
     return files, f"{root}/{path}"
 
@@ -44,28 +43,30 @@ def is_local(location: str) -> bool:
 
 
 def each_read(
-    read: Callable[[_File], _Read], files: Sequence[_File], location: str
-) -> Iterator[_Read]:
-    """What ``read`` finds in each file, in order. ``location`` is where one of them is."""
+    read: Callable[[_File], _Result], files: Sequence[_File], location: str
+) -> Iterator[_Result]:
+    """Yields ``read(file)`` for each file in order, prefetching if ``location`` is remote."""
     yield from map(read, files) if is_local(location) else ahead(read, files, _AHEAD)
 
 
-def ahead(do: Callable[[_File], _Read], work: Iterable[_File], most: int) -> Iterator[_Read]:
-    """The results in order, with at most so many pieces of work in threads at once."""
-    with ThreadPoolExecutor(most) as pool:
-        coming = deque[Future[_Read]]()
-        for piece in work:
-            if len(coming) == most:
-                yield coming.popleft().result()
-            coming.append(pool.submit(do, piece))
-        while coming:
-            yield coming.popleft().result()
+def ahead(
+    function: Callable[[_File], _Result], items: Iterable[_File], max_workers: int
+) -> Iterator[_Result]:
+    """Maps a function over items in threads, in order, with a bounded number in flight."""
+    with ThreadPoolExecutor(max_workers) as pool:
+        pending = deque[Future[_Result]]()
+        for item in items:
+            if len(pending) == max_workers:
+                yield pending.popleft().result()
+            pending.append(pool.submit(function, item))
+        while pending:
+            yield pending.popleft().result()
 
 
 def sync(locations: Iterable[str]) -> None:
     """Syncs files and their folders to disk, before the files that they replace are removed.
 
-    An object storage has them as soon as they are written.
+    Files in object storage are skipped, because they are durable once written.
     """
     paths = {file_system(location)[1] for location in locations if is_local(location)}
     for path in [*paths, *{os.path.dirname(path) for path in paths}]:
@@ -89,7 +90,7 @@ def _storage(scheme: str, bucket: str) -> tuple[FileSystem, str]:
 
 
 def _azure(connection: Mapping[str, str]) -> FileSystem:
-    """The account that the parts of Azure's connection string describe."""
+    """Creates an Azure file system from a parsed connection string."""
     from pyarrow.fs import AzureFileSystem
 
     account, scheme = connection["AccountName"], connection.get("DefaultEndpointsProtocol", "https")

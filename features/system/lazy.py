@@ -1,4 +1,4 @@
-"""Names of a package that are imported on first use, so that commands start fast."""
+"""Lazy imports, which keep command startup fast."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ if TYPE_CHECKING:
 def names_of(
     package: str, names: Mapping[str, str]
 ) -> tuple[Callable[[str], Any], Callable[[], list[str]]]:
-    """``__getattr__`` and ``__dir__`` of a package.
+    """Returns a package's ``__getattr__`` and ``__dir__``, which import names on first use.
 
-    ``names`` has the names that each of its modules defines, separated by spaces. A module of
-    another package begins with a dot.
+    ``names`` maps each module to its space-separated exports. A module outside the package starts
+    with a dot.
     """
-    modules = {name: module for module, texts in names.items() for name in texts.split()}
+    modules = {name: module for module, exports in names.items() for name in exports.split()}
 
     def get(name: str) -> Any:
         if name not in modules:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        found = getattr(import_module(f".{modules[name]}", package), name)
-        setattr(sys.modules[package], name, found)
-        return found
+        value = getattr(import_module(f".{modules[name]}", package), name)
+        setattr(sys.modules[package], name, value)
+        return value
 
     return get, lambda: sorted({*vars(sys.modules[package]), *modules})
 

@@ -1,4 +1,4 @@
-"""The callback through which long work reports its progress."""
+"""The progress callback for long-running operations."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 Advance = Callable[[str, int, int], None]
 """Takes the current step, how much of it is done, and the total; 0 of 0 means unknown.
 
-What changes while the step lasts comes after a colon: ``train: auc 0.7123``.
+Details that change during the step follow a colon: ``train: auc 0.7123``.
 """
 
 

@@ -16,6 +16,6 @@ def is_project(folder: Path) -> bool:
 
 def import_folders(file: Path) -> tuple[Path, Path]:
     """The folders from which a file imports modules: its own, and its project's, if it has one."""
-    marks = (*PROJECT_FILES, DEFINITIONS_FILE)
-    projects = (p for p in file.parents if any((p / mark).exists() for mark in marks))
+    markers = (*PROJECT_FILES, DEFINITIONS_FILE)
+    projects = (p for p in file.parents if any((p / name).exists() for name in markers))
     return file.parent, next(projects, file.parent)

@@ -1,6 +1,6 @@
-"""What Tondo uses of Ray without a promise that it stays, each with the reason.
+"""All uses of Ray's private APIs, each with the reason it is needed.
 
-Everything else uses Ray's public interfaces. ``make test-ray`` tries these with the newest Ray that
+Everything else uses Ray's public interfaces. ``make test-ray`` tests these with the newest Ray that
 pyproject.toml allows.
 """
 
@@ -30,7 +30,7 @@ scripts.main()
 """The command ``ray``, but without the commands of Serve and without Ray Client.
 
 The former would keep 70 MB in the head's process. The server of the latter opens another port, and
-on a slow machine it times out after 30 s and stops the head. Ray leaves it out only if its
+on a slow machine it times out after 30 s and stops the head. Ray skips it only if its
 dependencies are missing.
 """
 
@@ -46,7 +46,7 @@ class HAProxyObserver(Protocol):
 
 
 def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None) -> None:
-    """Makes Serve start HAProxy with the rules in configs/haproxy.cfg, and again if it has died.
+    """Patches Serve to run HAProxy with configs/haproxy.cfg, and to restart it if it dies.
 
     Serve's controller calls this when it starts. Serve has settings for some values of HAProxy, but
     not for rules. It notices only after 30 s that HAProxy has died, and the new one would have no
@@ -63,7 +63,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
     from tondo.features.system.child_process import end_with_parent
     from tondo.features.system.files import atomic_write
 
-    class FrontDoor(haproxy.HAProxyApi):  # type: ignore[misc]
+    class SupervisedHAProxy(haproxy.HAProxyApi):  # type: ignore[misc]
         """The HAProxy of a node, which is a new process after each change of a replica."""
 
         def __init__(self, *arguments: Any, **options: Any) -> None:
@@ -101,7 +101,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
                 try:
                     await super()._graceful_reload()
                 except RuntimeError:  # the old or the new process has died meanwhile
-                    await self._start_again()
+                    await self._restart()
 
         async def stop(self) -> None:
             for task in self._watching:
@@ -116,12 +116,12 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
                 async with self._replacing:
                     if process is self._proc:
                         try:
-                            await self._start_again()
+                            await self._restart()
                         except RuntimeError as error:  # after half a second
-                            haproxy.logger.error(f"HAProxy did not start again: {error}")
+                            haproxy.logger.error(f"HAProxy failed to restart: {error}")
 
-        async def _start_again(self) -> None:
-            """Starts a process, which takes over from those that still run."""
+        async def _restart(self) -> None:
+            """Starts a new HAProxy process, which takes over from any that are still running."""
             old = self._proc
             haproxy.logger.warning(f"HAProxy (pid={old.pid}) has died or cannot reload: restarting")
             self._restarts.inc()
@@ -130,33 +130,33 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
             self._old_procs.append(old)
             self._proc = started
 
-    haproxy.HAProxyApi = FrontDoor
+    haproxy.HAProxyApi = SupervisedHAProxy
 
 
 def with_rules(configuration: str, log_fd: int | None = None) -> str:
-    """A configuration of HAProxy with our rules in the sections that they are for.
+    """Adds Tondo's rules to the matching sections of an HAProxy configuration.
 
     Requests are logged to the file descriptor ``log_fd``, if there is one.
     """
     rules = _HAPROXY_RULES.read_text()
     if log_fd is not None:
         rules += f"frontend http_frontend\n    log fd@{log_fd} format raw local0\n"
-    ours = [section.partition("\n") for section in _sections(rules)]
+    extra = [section.partition("\n") for section in _sections(rules)]
     parts = list[str]()
     for section in _sections(configuration):
-        first, end, lines = section.partition("\n")
-        added = "".join(rules for head, _, rules in ours if first.startswith(head))
-        parts += [first, end, *((lines, added) if first == "defaults" else (added, lines))]
+        header, end, lines = section.partition("\n")
+        added = "".join(rules for head, _, rules in extra if header.startswith(head))
+        parts += [header, end, *((lines, added) if header == "defaults" else (added, lines))]
     return "".join(parts)
 
 
 def _sections(configuration: str) -> list[str]:
-    """The parts of a configuration, which begin with a word at the start of a line."""
+    """Splits a configuration into sections, each starting with an unindented keyword."""
     return re.split(r"^(?=\w)", configuration, flags=re.MULTILINE)
 
 
 def listen_on_own_address() -> None:
-    """Makes the internal gRPC server of a replica, which is about to start, use its own address.
+    """Binds a starting replica's internal gRPC server to the node's address.
 
     The server unpickles what it receives, and would listen on all interfaces. Serve has no setting
     for that.
@@ -175,7 +175,7 @@ def listen_on_own_address() -> None:
 def serve_applications() -> Mapping[str, Any]:
     """Serve's applications by name.
 
-    ``serve.status`` says nothing of their routes and replicas. It is also too slow for a loop: it
+    ``serve.status`` omits their routes and replicas. It is also too slow for a loop: it
     pickles the router's class for every deployment.
     """
     from ray.serve.context import _get_global_client
@@ -185,43 +185,43 @@ def serve_applications() -> Mapping[str, Any]:
 
 
 def serve_latency_buckets() -> list[float]:
-    """The buckets of Serve's own latencies, which cannot differ between processes."""
+    """Returns Serve's latency histogram buckets, which must match across processes."""
     from ray.serve._private.constants import REQUEST_LATENCY_BUCKETS_MS
 
     return list(REQUEST_LATENCY_BUCKETS_MS)
 
 
 def await_proxies() -> None:
-    """Waits until HAProxy knows all routes. In public, only ``serve.run`` does so, at its end."""
+    """Waits until HAProxy has all routes. The public API does this only in ``serve.run``."""
     from ray.serve.context import _get_global_client
 
     _get_global_client().wait_for_proxies_serving()
 
 
 def with_fixed_version(deployment: Any) -> Any:
-    """A deployment whose replicas stay when only the route changes. Serve would replace them."""
+    """Pins a deployment's version, so that Serve retains its replicas when the route changes."""
     return deployment.options(version="own", _internal=True)
 
 
 def delete_application(name: str) -> None:
-    """Begins to remove a Serve application. The public call waits until its last request ends."""
+    """Starts deleting a Serve application. The public API blocks until its requests finish."""
     from ray import serve
 
     serve.delete(name, _blocking=False)
 
 
 def lean_trainer(ray_class: Any, at_start: Callable[[], None]) -> Any:
-    """A class of Ray Train whose workers call ``at_start``, without helpers that have no use here.
+    """Subclasses a Ray trainer to call ``at_start`` in each worker and drop two unused callbacks.
 
-    One of these is for Ray datasets. The other removes a dead run's resources, which Ray does
-    anyway; it looks for the run in the cluster that was started last on the machine. If that is
-    another one, it stops a run that is alive, or delays its end by 12 s. Ray's public callbacks run
-    in the controller of a training, and signals can be handled only in a worker's main thread.
+    One callback is for Ray datasets. The other frees a dead run's resources, which Ray does anyway,
+    and looks for the run in the machine's most recently started cluster. If that is the wrong
+    cluster, it stops a live run or delays its exit by 12 s. Ray's public callbacks run in the
+    controller, but signals can be handled only in a worker's main thread.
     """
     from ray.train.v2._internal.callbacks import datasets, placement_group_callback
     from ray.train.v2._internal.execution.callback import WorkerCallback
 
-    class Starting(WorkerCallback):  # type: ignore[misc]
+    class StartupCallback(WorkerCallback):  # type: ignore[misc]
         def after_init_train_context(self) -> None:
             at_start()
 
@@ -231,15 +231,15 @@ def lean_trainer(ray_class: Any, at_start: Callable[[], None]) -> Any:
         def _create_default_callbacks(self) -> list[Any]:
             created = super()._create_default_callbacks()
             used = [callback for callback in created if not isinstance(callback, unused)]
-            return [*used, Starting()]
+            return [*used, StartupCallback()]
 
     return Trainer
 
 
 def is_selected(node: Mapping[str, Any], selector: Mapping[str, str]) -> bool:
-    """Whether Ray may choose a node for what has such a label selector.
+    """Whether a node matches a Ray label selector.
 
-    In public, Ray says so only by placing something there.
+    With the public API, the only way to find out is to schedule work.
     """
     from ray._raylet import node_labels_match_selector  # type: ignore[attr-defined]
 
@@ -247,10 +247,10 @@ def is_selected(node: Mapping[str, Any], selector: Mapping[str, str]) -> bool:
 
 
 def is_draining(node: str) -> bool:
-    """Whether a node is about to be taken away.
+    """Whether a node is being drained before removal.
 
-    ``ray.train.get_preemption_info`` needs one more process for each training, which takes seconds
-    to start, and all workers have to call it together.
+    ``ray.train.get_preemption_info`` needs an extra process per training run, which takes seconds
+    to start, and all workers must call it together.
     """
     import ray
 
@@ -259,7 +259,7 @@ def is_draining(node: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class SharedValues:
-    """Small values by name for all processes of the cluster, in the table that Ray itself uses.
+    """A cluster-wide store for small values, backed by Ray's internal key-value store.
 
     The public way would be an actor: one more process, which can be lost with its node.
     """
@@ -267,12 +267,12 @@ class SharedValues:
     namespace: bytes
 
     def get(self, name: str) -> bytes | None:
-        """A value; None if there is none."""
+        """Returns the value for a name, or None if it is not set."""
         value: bytes | None = _table()._internal_kv_get(name.encode(), namespace=self.namespace)
         return value
 
     def put(self, name: str, value: bytes) -> None:
-        """Replaces a value."""
+        """Stores a value, replacing any existing one."""
         _table()._internal_kv_put(name.encode(), value, namespace=self.namespace)
 
     def remove(self, name: str) -> None:
@@ -280,7 +280,7 @@ class SharedValues:
         _table()._internal_kv_del(name.encode(), namespace=self.namespace)
 
     def names(self, prefix: str) -> list[str]:
-        """All names that begin so."""
+        """Returns all names that start with ``prefix``."""
         names = _table()._internal_kv_list(prefix.encode(), namespace=self.namespace)
         return [name.decode() for name in names]
 
@@ -292,7 +292,7 @@ def _table() -> Any:
 
 
 def mute_warnings() -> None:
-    """Keeps Ray's warnings about its nodes out of what this process prints.
+    """Suppresses Ray's node warnings in this process's output.
 
     ``log_to_driver`` concerns only the output of workers.
     """
@@ -302,10 +302,10 @@ def mute_warnings() -> None:
 
 
 def disconnect() -> None:
-    """Ends this process's connection to Ray, and before it the threads of Serve's handles.
+    """Stops the threads of Serve's handles, then disconnects this process from Ray.
 
-    Those of an application that scales report their load in the background. Without a connection,
-    their next call would start a new cluster. In public, only stopping Serve itself ends them.
+    An autoscaling application's handles report their load in the background. Without a connection,
+    their next call would start a new cluster. The public API can only stop all of Serve.
     """
     import ray
 
@@ -314,7 +314,7 @@ def disconnect() -> None:
 
 
 def stay_disconnected() -> None:
-    """For a process that is ending: keeps its threads from connecting again after Ray's exit hook.
+    """Prevents an exiting process's threads from reconnecting after Ray's exit hook.
 
     They would pick the cluster that was started last on this machine, which may be another.
     """
@@ -331,7 +331,7 @@ def _stop_handles() -> None:
 
 
 def client_target(url: str, headers: Mapping[str, str], metadata: Mapping[str, str] | None) -> Any:
-    """What a module that is named in the address of Ray's job client has to return.
+    """Builds the ``ClusterInfo`` that Ray's job client expects from a custom address module.
 
     Ray keeps this protocol for hosted clusters, but does not document it.
     """
@@ -350,7 +350,7 @@ def job_client(dashboard: str) -> Any:
 
 
 def list_actors(dashboard: str, limit: int) -> list[Any]:
-    """The states of the actors that exactly this dashboard knows."""
+    """Lists actor states from this dashboard, ignoring Ray's address environment variables."""
     from ray.util.state.api import StateApiClient
     from ray.util.state.common import ListApiOptions, StateResource
 
@@ -373,7 +373,7 @@ def _pinned_client(kind: type, dashboard: str) -> Any:
 def is_state_client() -> bool:
     """Whether a client of Ray's state API is being created further up in this call stack.
 
-    It takes its address from the same variable as the job client, and does not say who is asking.
+    It takes its address from the same variable as the job client, and does not identify itself.
     """
     from ray.util.state.api import StateApiClient
 
@@ -389,5 +389,5 @@ def find_dashboard() -> str:
 
 
 def unlisted(namespace: str) -> str:
-    """A namespace that Ray's dashboard does not count among the jobs; it has no option for that."""
+    """Prefixes a namespace to hide its jobs from Ray's dashboard, which has no option for that."""
     return f"_ray_internal_{namespace}"

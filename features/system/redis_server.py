@@ -1,4 +1,4 @@
-"""What the online store and the event log both need of a Redis server.
+"""Redis helpers shared by the online store and the event log.
 
 A deletion removes a key from memory only. The append-only file (AOF) and the snapshot (RDB) keep it
 until Redis rewrites them, so an erasure has to request that and wait for it.
@@ -14,13 +14,13 @@ import redis
 from tondo.features.errors import Unavailable
 
 _PAUSE_S = 0.02
-_HINT = "Check that its disk has space, and that this user may run BGREWRITEAOF, BGSAVE and INFO."
+_HINT = "Check Redis's disk space, and that this user can run BGREWRITEAOF, BGSAVE and INFO."
 _TLS_HINTS = {
-    "mismatch": "Use a host name or address that is in the certificate of the server.",
-    "CERTIFICATE_VERIFY_FAILED": "Name the file with the server's certificate authority in the "
+    "mismatch": "Use a host name or address that is in the server's certificate.",
+    "CERTIFICATE_VERIFY_FAILED": "Add the server's certificate authority file to the "
     "URL: rediss://HOST:PORT/0?ssl_ca_certs=/PATH/ca.pem",
     "WRONG_VERSION_NUMBER": "Use redis:// instead of rediss://: this port does not speak TLS.",
-    "CERTIFICATE_REQUIRED": "Name a client certificate and its key in the URL: "
+    "CERTIFICATE_REQUIRED": "Add a client certificate and its key to the URL: "
     "rediss://HOST:PORT/0?ssl_certfile=/PATH/client.pem&ssl_keyfile=/PATH/client.key",
     "Connection closed by server": "If this port speaks TLS, use rediss:// instead of redis://.",
     "Connection reset by peer": "If this port speaks TLS, use rediss:// instead of redis://.",
@@ -28,23 +28,23 @@ _TLS_HINTS = {
 
 
 def tls_hint(error: Exception) -> str | None:
-    """What to change in the URL; None if the error is not about TLS."""
+    """Returns a hint for fixing the URL after a TLS error, or None for other errors."""
     text = str(error)
-    return next((hint for sign, hint in _TLS_HINTS.items() if sign in text), None)
+    return next((hint for marker, hint in _TLS_HINTS.items() if marker in text), None)
 
 
 def is_in_cluster(server: Any) -> bool:
     """Whether a server belongs to a Redis Cluster."""
     try:
         return bool(server.info("cluster").get("cluster_enabled"))
-    except redis.ResponseError:  # a user who may not ask
+    except redis.ResponseError:  # the user lacks permission to run INFO
         return False
 
 
 def rewrite_files(client: redis.Redis) -> None:
     """Makes Redis rewrite its files from its memory, and waits until it has finished.
 
-    This can take long, because Redis writes all of its memory. Raises Unavailable if it fails, and
+    This can be slow, because Redis writes all of its memory. Raises Unavailable if it fails, and
     the errors of redis-py.
     """
     if client.info("persistence")["aof_enabled"]:
@@ -58,7 +58,7 @@ def rewrite_files(client: redis.Redis) -> None:
 
 
 def is_absent(error: redis.ResponseError) -> bool:
-    """Whether the server does not have a command, as managed ones have no CONFIG."""
+    """Whether the error reports an unknown command, such as CONFIG on a managed server."""
     return str(error).lower().startswith(("unknown command", "unknown subcommand"))
 
 

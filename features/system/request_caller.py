@@ -1,4 +1,4 @@
-"""Who sent the current request, for work that has to keep callers apart."""
+"""Identifies the current request's caller, for code that must isolate callers."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """A folder on object storage, such as S3.
 
-A new object appears as a whole, once all of it is written; on Azure there is an empty one before,
-which stays if the writer is killed. An object that is replaced has its old content until then.
-Nothing here renames, appends or locks.
+A new object becomes visible only when it is fully written. Azure first creates an empty object,
+which remains if the writer is killed. A replaced object retains its old content until the write
+completes. This module never renames, appends or locks.
 """
 
 from __future__ import annotations
@@ -27,25 +27,25 @@ _AT_ONCE = 8
 _PIECE = 8 << 20
 _REPEATS = 3
 _TOO_LONG = "Failed to flush response stream"
-_Read = TypeVar("_Read")
+_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
 class Storage:
     """The folder ``root`` in ``files``. Names are relative to it, and may contain slashes.
 
-    Every method raises Unavailable if the storage does not answer or refuses.
+    Every method raises Unavailable if the storage is unreachable or rejects the request.
     """
 
     files: FileSystem
     root: str
 
     def at(self, *names: str) -> Storage:
-        """A folder in this one, which need not exist."""
+        """Returns a subfolder, which need not exist."""
         return replace(self, root="/".join((self.root, *names)))
 
     def read(self, name: str) -> bytes | None:
-        """The content of an object; None if there is none."""
+        """Returns an object's content, or None if it does not exist."""
 
         def content() -> bytes:
             with self.files.open_input_stream(f"{self.root}/{name}") as file:
@@ -68,23 +68,23 @@ class Storage:
             replace_object(self.files, f"{self.root}/{name}", data)
 
     def found(self) -> list[FileInfo]:
-        """All objects in this folder and below, in any order."""
+        """Lists all objects in this folder recursively, in no particular order."""
         with self._answering():
-            below = FileSelector(self.root, allow_not_found=True, recursive=True)
-            return [file for file in self.files.get_file_info(below) if file.is_file]
+            selector = FileSelector(self.root, allow_not_found=True, recursive=True)
+            return [file for file in self.files.get_file_info(selector) if file.is_file]
 
     def sizes(self) -> dict[str, int]:
-        """The bytes of each object, by the last part of its name."""
+        """Returns each object's size in bytes, by base name."""
         return {file.base_name: file.size for file in self.found()}
 
     def remove(self, name: str) -> None:
-        """Removes an object, or a folder with all that is in it, if it exists."""
+        """Removes an object, or a folder and its contents, if it exists."""
         with self._answering(), suppress(FileNotFoundError):
             delete = self.files.delete_dir if self._is_folder(name) else self.files.delete_file
             delete(f"{self.root}/{name}")
 
     def clear(self, before: datetime | None = None) -> None:
-        """Removes this folder with all that is in it, or only what was written before a time."""
+        """Removes this folder and its contents, or only the objects older than ``before``."""
         with self._answering(), suppress(FileNotFoundError):
             if before is None:
                 self.files.delete_dir(self.root)
@@ -94,15 +94,15 @@ class Storage:
                     self.files.delete_file(file.path)
 
     def upload(self, source: Path, name: str) -> None:
-        """Copies a file or folder to new objects, and returns when all of them are whole.
+        """Uploads a file or folder, and returns once every object is complete.
 
-        An interruption leaves some of them.
+        An interrupted upload can leave some objects behind.
         """
         with self._answering():
             copy_all(LocalFileSystem(), str(source), self.files, f"{self.root}/{name}")
 
     def download(self, name: str, copy: Path) -> None:
-        """Copies an object or folder to a new path; what is missing is left out."""
+        """Downloads an object or folder to a new path. A missing object is not an error."""
         with self._answering(), suppress(FileNotFoundError):
             if self._is_folder(name):
                 copy.mkdir()
@@ -118,23 +118,23 @@ class Storage:
         except OSError as error:
             raise Unavailable(
                 f"the storage at {self.root} failed: {str(error).splitlines()[0]}",
-                "Check the network, the credentials and the address, then try again. Nothing reads "
-                "what was stored in part.",
+                "Check the network, the credentials and the address, then try again. Partially "
+                "written data is never read.",
             ) from error
 
 
 @contextmanager
 def new_file(files: FileSystem, path: str) -> Iterator[NativeFile]:
-    """A stream to a new file. When the block ends, all of it is there, or OSError is raised."""
+    """Opens a new file for writing. Raises OSError on exit unless it was stored completely."""
     out = files.open_output_stream(path)
     try:
         yield out
         size = out.tell()
     except BaseException as error:
         if isinstance(error, ValueError) and out.closed:
-            # All that Google's client says if the storage has ended an upload.
+            # This is the GCS client's only indication that the server aborted the upload.
             raise OSError(f"{path} was not stored completely") from error
-        # PyArrow can only complete a file, and does so at the latest when it forgets the stream.
+        # PyArrow cannot abort an upload, and completes it when the stream is garbage collected.
         with suppress(OSError, ArrowException):
             out.close()
             files.delete_file(path)
@@ -146,7 +146,7 @@ def new_file(files: FileSystem, path: str) -> Iterator[NativeFile]:
 
 
 def replace_object(files: FileSystem, path: str, data: bytes) -> None:
-    """Writes an object elsewhere and lets the storage copy it, so that a failure costs nothing."""
+    """Replaces an object through a temporary copy, so a failure leaves the old content intact."""
     part = f"{path}.{secrets.token_hex(8)}.part"
     with new_file(files, part) as out:
         out.write(data)
@@ -157,23 +157,25 @@ def replace_object(files: FileSystem, path: str, data: bytes) -> None:
             files.delete_file(part)
 
 
-def copy_all(theirs: FileSystem, source: str, ours: FileSystem, target: str) -> None:
-    """Copies a file, or all files in a folder and below. Raises OSError unless each one is whole.
+def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: str) -> None:
+    """Copies a file or a folder recursively. Raises OSError if any copy is incomplete.
 
     PyArrow's ``copy_files`` does not report uploads that failed.
     """
-    info = theirs.get_file_info(source)
+    info = source_fs.get_file_info(source)
     if info.type == FileType.NotFound:
         raise FileNotFoundError(source)
-    files = [info] if info.is_file else theirs.get_file_info(FileSelector(source, recursive=True))
+    files = (
+        [info] if info.is_file else source_fs.get_file_info(FileSelector(source, recursive=True))
+    )
 
     def copy_one(file: FileInfo) -> None:
         copy = f"{target}{file.path.removeprefix(info.path)}"
-        if isinstance(ours, LocalFileSystem):
-            ours.create_dir(copy.rpartition("/")[0])
-        with theirs.open_input_stream(file.path) as content, new_file(ours, copy) as out:
-            while piece := content.read(_PIECE):
-                out.write(piece)
+        if isinstance(target_fs, LocalFileSystem):
+            target_fs.create_dir(copy.rpartition("/")[0])
+        with source_fs.open_input_stream(file.path) as content, new_file(target_fs, copy) as out:
+            while chunk := content.read(_PIECE):
+                out.write(chunk)
             if out.tell() != file.size:
                 raise OSError(f"{file.path} had {out.tell()} bytes instead of {file.size}")
 
@@ -182,10 +184,10 @@ def copy_all(theirs: FileSystem, source: str, ours: FileSystem, target: str) -> 
         list(pool.map(_repeated, copies))
 
 
-def _repeated(read: Callable[[], _Read]) -> _Read:
-    """Repeats a read that the client of S3 has given up at once.
+def _repeated(read: Callable[[], _Result]) -> _Result:
+    """Retries a read that the S3 client abandoned without retrying.
 
-    It does so if S3 was busy and said that in more bytes than were to be read.
+    This happens when S3's throttling response is larger than the requested range.
     """
     for _ in range(_REPEATS):
         try:
@@ -197,7 +199,7 @@ def _repeated(read: Callable[[], _Read]) -> _Read:
 
 
 def folder_on_disk(path: Path) -> Storage:
-    """A folder of a disk, for what also reads object storage."""
+    """Returns a Storage backed by a local folder."""
     return Storage(LocalFileSystem(), str(path.absolute()))
 
 
@@ -211,6 +213,6 @@ def open_storage(url: str) -> Storage:
         files, root = file_system(url)
     except (OSError, ValueError) as error:
         raise Unavailable(
-            f"{url} cannot be opened: {error}", "Check storage.url, or the address that you gave."
+            f"{url} cannot be opened: {error}", "Check storage.url, or the address that you passed."
         ) from error
     return Storage(files, root.rstrip("/"))

@@ -33,20 +33,20 @@ _TYPES: Mapping[str, tuple[Any, str]] = {
 
 
 def wrong_argument(
-    function: Callable[..., Any], positional: Sequence[Any], named: Mapping[str, Any]
+    function: Callable[..., Any], positional: Sequence[Any], keywords: Mapping[str, Any]
 ) -> tuple[str, str] | None:
     """A message and a hint for the first argument that does not match its annotation."""
     try:
         signature = inspect.signature(function)
-        arguments = signature.bind(*positional, **named).arguments
+        arguments = signature.bind(*positional, **keywords).arguments
     except (TypeError, ValueError):
         return None
     for name, argument in arguments.items():
         parameter = signature.parameters[name]
         for label, value in _values(parameter, argument):
             if expected := _expected(value, str(parameter.annotation)):
-                shown = f"{reprlib.repr(value)} ({type(value).__name__})"
-                return f"{function.__name__}(): {label} cannot be {shown}", f"Pass {expected}."
+                actual = f"{reprlib.repr(value)} ({type(value).__name__})"
+                return f"{function.__name__}(): {label} cannot be {actual}", f"Pass {expected}."
     return None
 
 

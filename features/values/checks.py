@@ -1,4 +1,4 @@
-"""Checks that the constructors of definitions share."""
+"""Argument validation shared by the definition classes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tondo.features.errors import DefinitionError
 
 
 class BareNumber(int):
-    """A window that was written without a unit, and looks like hours or days in another one."""
+    """A window given without a unit that looks like whole hours or days in seconds or ms."""
 
     __slots__ = ()
 
@@ -42,28 +42,28 @@ def strings(value: Sequence[str] | str) -> tuple[str, ...]:
     raise DefinitionError(f"{value!r} is neither a name nor a list of names", "Write ('a', 'b').")
 
 
-def check_duration(place: str, name: str, value: Any, least: int = MILLISECOND) -> None:
+def check_duration(context: str, name: str, value: Any, least: int = MILLISECOND) -> None:
     """Raises DefinitionError unless the value is None or an int of at least ``least`` µs.
 
     Anything below a millisecond is probably a number without its unit, as in ``over(7)``.
     """
     if isinstance(value, Duration) and value < least:
         raise DefinitionError(
-            f"{place}: {name or 'a window'} cannot be {duration(value)}",
-            f"Use at least {duration(least)}, or leave it out if it is optional.",
+            f"{context}: {name or 'a window'} cannot be {duration(value)}",
+            f"Use at least {duration(least)}, or omit it if it is optional.",
         )
     if value is not None and (
         type(value) not in (int, Duration, BareNumber) or not least <= value <= CALENDAR
     ):
-        what = f"{name}={value!r}" if name else repr(value)
+        argument = f"{name}={value!r}" if name else repr(value)
         examples = "days(7)" if least >= DAY else "hours(3) or days(7)"
         raise DefinitionError(
-            f"{place}: {what} is not a duration", f"Use, for example, {examples}."
+            f"{context}: {argument} is not a duration", f"Use, for example, {examples}."
         )
 
 
-def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND) -> Any:
-    """A duration, a ``timedelta`` or a number of µs as an int of µs; None stays None.
+def checked_duration(context: str, name: str, value: Any, least: int = MILLISECOND) -> Any:
+    """Converts a duration, a ``timedelta`` or a number of µs to integer µs. None stays None.
 
     Raises DefinitionError for anything else, and for a number that was evidently meant in
     another unit.
@@ -72,7 +72,7 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
     value = as_duration(value)
     if isinstance(value, ScaledDuration) and abs(value) <= CALENDAR:
         value = Duration(round(float(value)))
-    check_duration(place, name, value, least)
+    check_duration(context, name, value, least)
     if value is None:
         return None
     # A finer hop than intended costs memory, but gives no wrong value.
@@ -82,9 +82,9 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
         return int(value)  # the engines compute with it, which is faster with a plain int
     if is_duration(value):
         return value  # so that it passes again when the definition is copied
-    what = f"{name}={value}" if name else str(value)
+    argument = f"{name}={value}" if name else str(value)
     raise DefinitionError(
-        f"{place}: {what} has no unit, and as microseconds it is only {duration(value)}",
+        f"{context}: {argument} has no unit, and as microseconds it is only {duration(value)}",
         how_to_write(value),
     )
 
@@ -119,15 +119,15 @@ def how_to_write(number: int, *, as_text: bool = False) -> str:
 
 
 def is_round_in_another_unit(length: int) -> bool:
-    """Whether nobody would choose these µs, but they are whole hours or days as ms or seconds."""
+    """Whether a number is implausible as µs, but is whole hours or days as ms or seconds."""
     step = 15 * SECOND if length < 30 * MINUTE else 5 * MINUTE
     return length % step != 0 and any(_is_round_length(length * n) for n in (MILLISECOND, SECOND))
 
 
 def _is_round_length(length: int) -> bool:
-    """Whether µs are whole hours up to three days, or whole days up to two years, or years."""
+    """Whether a duration in µs is whole hours (up to 72), days (up to 731) or years (up to 30)."""
     limits = ((HOUR, 72), (DAY, 731), (365 * DAY, 30))
-    return any(length % unit == 0 and 0 < length <= most * unit for unit, most in limits)
+    return any(length % unit == 0 and 0 < length <= limit * unit for unit, limit in limits)
 
 
 def _as_call(length: int) -> str:
@@ -135,9 +135,10 @@ def _as_call(length: int) -> str:
 
 
 def lacks_unit(number: int) -> bool:
-    """Whether a number of µs is evidently a count of days or the like, or a usual one of seconds.
+    """Whether a number was clearly meant in a unit other than µs.
 
-    Usual are whole minutes up to an hour, whole hours and whole days; also in milliseconds.
+    This covers small counts, such as 7 for days, and common durations in seconds or milliseconds:
+    whole minutes up to an hour, whole hours and whole days.
     """
     if number % SECOND == 0:
         return False
@@ -147,29 +148,29 @@ def lacks_unit(number: int) -> bool:
     return is_hours or number % 86_400 == 0 or number % 3_600_000 == 0
 
 
-def check_texts(place: str, **texts: Any) -> None:
+def check_texts(context: str, **texts: Any) -> None:
     """Raises DefinitionError if a description, owner or the like is not a str."""
     for name, text in texts.items():
-        check_kind(place, name, text, str)
+        check_kind(context, name, text, str)
 
 
-def check_kind(place: str, what: str, value: Any, kind: Any) -> None:
+def check_kind(context: str, name: str, value: Any, kind: Any) -> None:
     """Raises DefinitionError if the value is not of this class."""
     if not isinstance(value, kind):
         raise DefinitionError(
-            f"{place}: {what}={value!r} is a {type(value).__name__}",
+            f"{context}: {name}={value!r} is a {type(value).__name__}",
             f"Use a {' or '.join(k.__name__ for k in getattr(kind, '__args__', (kind,)))}.",
         )
 
 
-def check_choice(place: str, name: str, value: str, choices: tuple[str, ...]) -> None:
+def check_choice(context: str, name: str, value: str, choices: tuple[str, ...]) -> None:
     """Raises DefinitionError if the value is not one of the choices."""
     if is_array_like(value) or value not in choices:
         raise DefinitionError(
-            f"{place}: {name}={value!r} is not supported", f"Use {' or '.join(choices)}."
+            f"{context}: {name}={value!r} is not supported", f"Use {' or '.join(choices)}."
         )
 
 
 def is_array_like(value: Any) -> bool:
-    """Whether it is an array, a series or ``pd.NA``, none of which is simply true or false."""
+    """Whether the value is an array, a series or ``pd.NA``, which have no single truth value."""
     return getattr(type(value), "__array_ufunc__", None) is not None

@@ -56,12 +56,12 @@ def _is_known(name: str) -> bool:
 
 
 def is_list(dtype: DType) -> bool:
-    """Whether the values are lists of single values."""
+    """Whether the type is a list of scalars."""
     return dtype.startswith("list<") and element_of(dtype) in SCALARS
 
 
 def element_of(dtype: DType) -> DType:
-    """The type of the elements of a list or the values of a map."""
+    """Returns a list's element type or a map's value type."""
     return dtype[dtype.index("<") + 1 : -1].removeprefix("str,")
 
 
@@ -121,7 +121,7 @@ def as_dtype(array: pa.Array | pa.ChunkedArray, dtype: DType) -> pa.Array:
 
 
 def as_list(array: pa.Array | pa.ChunkedArray) -> list[Any]:
-    """The array as Python values; numbers without nulls in a fraction of Arrow's own time."""
+    """Converts an array to a Python list, with a fast path for numbers without nulls."""
     is_number = pa.types.is_integer(array.type) or pa.types.is_floating(array.type)
     if is_number and not array.null_count:
         return list(array.to_numpy().tolist())

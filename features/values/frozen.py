@@ -10,7 +10,7 @@ V = TypeVar("V")
 
 
 class FrozenMap(Mapping[str, V]):
-    """An immutable mapping that keeps its order, can be hashed and pickled, and equals by value."""
+    """An ordered, immutable mapping that is hashable, picklable and compared by value."""
 
     __slots__ = ("_by_name", "pairs")
 
@@ -47,7 +47,7 @@ class FrozenMap(Mapping[str, V]):
 
 
 class ByValue:
-    """Base of frozen dataclasses that compares by structure, as ``==`` of an Expr builds a node."""
+    """Structural equality for frozen dataclasses, since ``==`` on an Expr builds a node."""
 
     __slots__ = ()
 
@@ -58,13 +58,13 @@ class ByValue:
         return hash(structure(self))
 
 
-def structure(thing: Any) -> Any:
-    """Nested tuples that are equal iff two definitions are: NaN equals NaN, 1 is not True."""
-    if is_dataclass(thing):
-        parts = (structure(getattr(thing, f.name)) for f in fields(thing) if f.compare)
-        return (type(thing).__name__, *parts)
-    if isinstance(thing, Mapping):
-        return ("map", *((name, structure(value)) for name, value in thing.items()))
-    if isinstance(thing, (tuple, list)):
-        return ("list", *(structure(item) for item in thing))
-    return (type(thing).__name__, thing.hex() if isinstance(thing, float) else thing)
+def structure(obj: Any) -> Any:
+    """Returns a definition's comparison key, in which NaN equals NaN and 1 differs from True."""
+    if is_dataclass(obj):
+        parts = (structure(getattr(obj, f.name)) for f in fields(obj) if f.compare)
+        return (type(obj).__name__, *parts)
+    if isinstance(obj, Mapping):
+        return ("map", *((name, structure(value)) for name, value in obj.items()))
+    if isinstance(obj, (tuple, list)):
+        return ("list", *(structure(item) for item in obj))
+    return (type(obj).__name__, obj.hex() if isinstance(obj, float) else obj)

@@ -10,13 +10,13 @@ from tondo.features.compiled import native
 
 _SIGN = 1 << 63
 _TEXT = [b"s" + length.to_bytes(4, "big") for length in range(256)]
-"""The first bytes of a part that is a string, by its length in bytes."""
+"""Precomputed prefixes for string key parts, indexed by byte length."""
 
 
 def key_bytes(values: Sequence[Any]) -> bytes | None:
     """The parts of a key (str, int, bool, or a time in µs) as bytes; None if a part is null.
 
-    Every part begins with its type, and a string also with its length, so no two keys are alike.
+    Every part is prefixed with its type, and a string also with its length, so keys never collide.
     """
     parts = []
     for value in values:
@@ -32,10 +32,10 @@ def key_reader(names: Sequence[str]) -> Callable[[Mapping[str, Any]], bytes | No
         return partial(native.key, tuple(names))
     if len(names) > 1:
         return lambda row: key_bytes([row[name] for name in names])
-    (only,) = names
+    (column,) = names
 
     def read(row: Mapping[str, Any]) -> bytes | None:
-        value = row[only]
+        value = row[column]
         return None if value is None else _part(value)
 
     return read

@@ -10,22 +10,22 @@ from typing import Any
 from tondo.features.errors import DefinitionError
 
 _NAME = re.compile(r"(\w+[./])?[A-Za-z][A-Za-z0-9]*(_[A-Za-z0-9]+)*", re.ASCII)
-"""With the project before it, if it is another one's, or if another one has the same name."""
+"""A name, with a project prefix if it belongs to another project or would be ambiguous."""
 _TABLE = re.compile(r"[A-Za-z0-9_]+(\.[A-Za-z0-9_]+)*")
 
 
-def did_you_mean(name: str, known: Iterable[str], kind: str) -> str:
+def did_you_mean(name: str, candidates: Iterable[str], kind: str) -> str:
     """A hint with the most similar known names, or with the first 12 if none is similar."""
-    names = sorted(set(known))
-    near = difflib.get_close_matches(name, names, n=3)
-    if near:
-        return f"Did you mean {', '.join(near)}?"
+    names = sorted(set(candidates))
+    matches = difflib.get_close_matches(name, names, n=3)
+    if matches:
+        return f"Did you mean {', '.join(matches)}?"
     more = f" and {len(names) - 12:,} more" if len(names) > 12 else ""
     return f"Known {kind}: {', '.join(names[:12]) or 'none'}{more}."
 
 
 def short_name(name: str) -> str:
-    """A name as its project writes it."""
+    """Returns a name without its project prefix."""
     return name.replace("/", ".").rpartition(".")[2]
 
 
@@ -38,7 +38,7 @@ def checked_name(kind: str, name: Any) -> str:
         return name
     raise DefinitionError(
         f"{name!r} is not a valid {kind} name",
-        "Use letters, digits and single underscores between them, and begin with a letter.",
+        "Use letters, digits and single underscores between them, and start with a letter.",
     )
 
 
@@ -50,18 +50,18 @@ def checked_table(name: Any) -> str:
 
 
 def is_lake_table(name: str) -> bool:
-    """Whether it can name a lake table; the address of a table outside never does."""
+    """Whether the name is a valid lake table name. An external table's address never is."""
     return _TABLE.fullmatch(name) is not None
 
 
-def checked_column(place: str, name: Any) -> str:
+def checked_column(context: str, name: Any) -> str:
     """Returns the name if it is valid for a column; else raises DefinitionError.
 
-    Names that begin with two underscores are reserved for the platform's hidden columns.
+    Names that start with two underscores are reserved for the platform's hidden columns.
     """
     if isinstance(name, str) and name and not name.startswith("__"):
         return name
     raise DefinitionError(
-        f"{place}: {name!r} is not a valid column name",
-        "Use a name that does not begin with '__'.",
+        f"{context}: {name!r} is not a valid column name",
+        "Use a name that does not start with '__'.",
     )

@@ -29,15 +29,15 @@ def default_hop(window: int) -> int:
 
 
 def hop_of(window: int, view_hop: int | None) -> int:
-    """The hop of a window: that of the view if it has one, else the window's default."""
+    """Returns the view's hop if it is set, and otherwise the window's default hop."""
     return view_hop or default_hop(window)
 
 
 def floor_to(time: Time, hop: int) -> Time:
-    """The latest multiple of ``hop`` since 1970 not after ``time`` (towards minus infinity)."""
+    """Rounds ``time`` down (toward negative infinity) to a multiple of ``hop``."""
     return time // hop * hop
 
 
 def window_start(time: Time, window: int, hop: int) -> Time:
-    """Where a window that ends at ``time`` begins: ``floor(time - window, hop)``."""
+    """Returns the start of the window that ends at ``time``: ``floor(time - window, hop)``."""
     return floor_to(time - window, hop)

@@ -1,8 +1,8 @@
-"""Reads YAML that people wrote, without the silent conversions of YAML 1.1.
+"""Parses user-written YAML without YAML 1.1's implicit conversions.
 
-PyYAML reads ``NO`` as false, ``010`` as 8, ``1.10`` as 1.1 and ``12:30`` as 750, and of two equal
-keys it keeps the last. Here such values stay text until it is known which type their field has,
-keys are always text, and a repeated key is an error.
+PyYAML reads ``NO`` as false, ``010`` as 8, ``1.10`` as 1.1 and ``12:30`` as 750, and lets the last
+duplicate key win. Here such values stay strings until their field's type is known, keys are always
+strings, and a duplicate key is an error.
 """
 
 from __future__ import annotations
@@ -20,28 +20,28 @@ _EXPONENT = re.compile(r"[-+]?([0-9]+\.?[0-9]*|\.[0-9]+)[eE][-+]?[0-9]+")
 
 
 class Unquoted(str):
-    """An unquoted value: text, or the boolean, number or time that is its ``meaning``."""
+    """An unquoted scalar's original string, with its parsed value in ``meaning``."""
 
     meaning: bool | float | datetime
 
 
 def read_yaml_text(text: str) -> Any:
-    """The data of one YAML document. Raises YAMLError."""
+    """Parses one YAML document. Raises YAMLError."""
     return yaml.load(text, Loader)
 
 
 def typed(data: Any, where: Callable[[Unquoted], bool] = lambda value: True) -> Any:
-    """The data with the meaning of its unquoted values; those not chosen by ``where`` stay."""
+    """Replaces the unquoted scalars that ``where`` selects with their parsed values."""
     return _mapped(data, lambda value: value.meaning if where(value) else value)
 
 
 def as_written(data: Any) -> Any:
-    """The data with its unquoted values as ordinary text."""
+    """Replaces unquoted scalars with plain strings."""
     return _mapped(data, str)
 
 
 def as_json(data: Any) -> Any:
-    """The data for a field of no declared type: with booleans and numbers, but times as text."""
+    """Parses unquoted booleans and numbers, but leaves times as strings, for an untyped field."""
     return as_written(typed(data, lambda value: not isinstance(value.meaning, datetime)))
 
 
@@ -105,7 +105,7 @@ class Loader(yaml.SafeLoader):
         return value if value is None or is_exact else _or(text, value)
 
     def construct_mapping(self, node: yaml.Node, deep: bool = False) -> dict[Hashable, Any]:
-        """A mapping whose keys are text, as they were written."""
+        """Builds a mapping whose keys are strings, exactly as written."""
         if not isinstance(node, yaml.MappingNode):
             raise _mismatch(node)
         self.flatten_mapping(node)
@@ -117,16 +117,16 @@ class Loader(yaml.SafeLoader):
         return str(node.value)
 
     def _check_keys(self, node: yaml.Node, parents: set[int]) -> None:
-        """Runs before merges (``<<``) are resolved, because a mapping may override those."""
+        """Rejects conflicting keys. Runs before merges (``<<``), whose keys may be overridden."""
         if id(node) in parents:
             raise _error("an alias refers to the value that contains it", node)
         if isinstance(node, yaml.ScalarNode):
             return
         children = node.value
         if isinstance(node, yaml.MappingNode):
-            first: dict[str, yaml.Node] = {}
+            seen: dict[str, yaml.Node] = {}
             for key, value in node.value:
-                other = first.setdefault(self._key(key), value)
+                other = seen.setdefault(self._key(key), value)
                 if key.value != "<<" and not _are_same(other, value):
                     line = other.start_mark.line + 1
                     raise _error(f"the key {key.value!r} is already set in line {line}", key)
@@ -135,9 +135,9 @@ class Loader(yaml.SafeLoader):
             self._check_keys(child, parents | {id(node)})
 
 
-def _are_same(one: yaml.Node, other: yaml.Node) -> bool:
-    are_scalars = isinstance(one, yaml.ScalarNode) and isinstance(other, yaml.ScalarNode)
-    return one is other or (are_scalars and (one.tag, one.value) == (other.tag, other.value))
+def _are_same(node: yaml.Node, other: yaml.Node) -> bool:
+    are_scalars = isinstance(node, yaml.ScalarNode) and isinstance(other, yaml.ScalarNode)
+    return node is other or (are_scalars and (node.tag, node.value) == (other.tag, other.value))
 
 
 def _or(text: str, meaning: bool | float | datetime) -> Unquoted:

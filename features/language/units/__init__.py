@@ -4,7 +4,7 @@ The engines know only plain numbers: a difference of times is in seconds, a dura
 pass works out what each node measures and rewrites the places where the two meet. It changes
 nothing else, so other definitions keep their fingerprints, and running it twice is harmless.
 
-An expression is refused only if it cannot be right. If it is right for some unit of its columns,
+An expression is rejected only if it cannot be right. If it is right for some unit of its columns,
 it is computed as written and gets a warning.
 """
 

@@ -43,10 +43,10 @@ _UNIT_OF_EVENTS = frozenset(
 
 
 class Units:
-    """Converts the expressions over some columns, and records what features measure.
+    """Converts units in expressions, and records the quantity that each feature measures.
 
-    ``features`` and ``measured`` say what other views' features and some columns measure.
-    ``findings`` collects, by feature, what a plan should warn about.
+    ``features`` and ``measured`` hold the known quantities of other views' features and of columns.
+    ``findings`` collects plan warnings by feature.
     """
 
     def __init__(
@@ -124,7 +124,7 @@ class Units:
         return Term(with_args(expr, terms), quantity, unconverted)
 
     def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
-        """The arguments of a call in matching units, and what its result measures."""
+        """Returns a call's arguments in matching units, and the quantity of its result."""
         if call.op == "log":
             self._current.check_logarithm(terms[0])
         if call.op == "dot":
@@ -145,7 +145,7 @@ class Units:
         return terms, COUNT
 
     def _warn_of_untyped_columns(self, call: Call) -> None:
-        """Without a schema, a column next to a duration is still known not to be a time."""
+        """Warns about untyped columns combined with a duration where they cannot be times."""
         if call.op in ("add", "sub", "mul"):
             return
         columns = [Term(a, self._quantity_of_leaf(a)) for a in call.args if isinstance(a, Col)]
@@ -185,12 +185,12 @@ def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> 
 
 
 def _is_rounding(call: Call) -> bool:
-    """Whether it adds the half that rounds a length before it moves a time."""
+    """Whether the call adds 0.5 to round a duration before it is added to a time."""
     return call.op == "add" and number_in(call.args[1]) == 0.5
 
 
 def _quantity_of_dot(a: Term, b: Term) -> Quantity:
-    """A weighted sum of lengths has their unit."""
+    """Returns a dot product's quantity. A weighted sum of durations retains their unit."""
     timed = [term.quantity for term in (a, b) if term.quantity.has_unit]
     if Kind.PENDING in (a.kind, b.kind):
         return PENDING
@@ -200,7 +200,7 @@ def _quantity_of_dot(a: Term, b: Term) -> Quantity:
 
 
 def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:
-    """What the result of any other operation measures."""
+    """Returns the result quantity of an operation whose arguments need no conversion."""
     if call.op == "cast" and call.params[0] == "bool" and argument.has_unit:
         return COUNT
     if call.op == "cast" and call.params[0] == "time":

@@ -1,4 +1,4 @@
-"""Warns where a cast between times and integers meets a number that may not be in microseconds."""
+"""Warns about casts between times and integers that may not be in microseconds."""
 
 from __future__ import annotations
 
@@ -48,9 +48,9 @@ class _Value:
 
 
 class EpochCheck:
-    """Checks the features of a view, each after those that it reads.
+    """Checks a view's features, in dependency order, for epoch values in the wrong unit.
 
-    ``measured`` and ``features`` say what some columns, and features of any view, measure.
+    ``measured`` and ``features`` hold the known quantities of columns and features.
     """
 
     def __init__(
@@ -155,7 +155,7 @@ def _column_warning(name: str, dtype: DType) -> str:
 
 
 def _without_lengths(value: _Value) -> _Value:
-    """Whole minutes in µs that are added to a time are a length, whatever else they look like."""
+    """Drops constants that are whole minutes in µs: added to a time, they are durations."""
     return replace(value, constants=frozenset(n for n in value.constants if n % MINUTE))
 
 

@@ -33,21 +33,21 @@ _CENTURIES_S = 10**10
 
 @dataclass(slots=True)
 class Findings:
-    """What a plan should know about the units of one feature.
+    """The results of one feature's unit checks, for a plan to report.
 
-    ``constants`` are the numbers that it combines with seconds. Each of the ``warnings`` continues
-    a sentence that starts with the feature's name.
+    ``constants`` are the numbers that the feature combines with seconds. Each warning continues a
+    sentence that starts with the feature's name.
     """
 
     constants: list[Lit] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
     def add_constants(self, values: Sequence[Expr]) -> None:
-        """Records those of the values that are numeric constants."""
+        """Records the numeric constants among the values."""
         self.constants += [v for v in values if isinstance(v, Lit) and v.dtype in ("int", "float")]
 
     def warn(self, warning: str) -> None:
-        """Records a warning, unless it is there already."""
+        """Records a warning, ignoring duplicates."""
         if warning not in self.warnings:
             self.warnings.append(warning)
 
@@ -76,7 +76,7 @@ class Findings:
             )
         minutes = round(length / MINUTE)
         offset = round(abs(length - minutes * MINUTE), 1)
-        # One microsecond makes a bound exclusive, and tenths of a second are meant as they are.
+        # One microsecond makes a bound exclusive, and tenths of a second are intentional.
         if minutes and 1 < offset < 3 * SECOND and not offset % 1 and offset % (SECOND // 10):
             self.warn(
                 f"has a duration that is {offset:,.0f} microseconds off "
@@ -112,13 +112,13 @@ class Findings:
         if _is_unlabelled_duration(length) and abs(divisor) != 1:
             self.warn(
                 f"divides {_duration_name(length)}, which is in microseconds, by the plain number "
-                f"{divisor:,.12g}. For a number of days, divide by days(1). For a part of the "
+                f"{divisor:,.12g}. For a number of days, divide by days(1). For a fraction of the "
                 "duration, multiply, as in * 0.5."
             )
 
 
 def _is_unlabelled_duration(term: Term) -> bool:
-    """Whether it is a duration in µs, and no name says so."""
+    """Whether the term is a duration in µs whose input names do not indicate that unit."""
     is_duration = term.kind is Kind.LENGTH and term.quantity.is_duration and term.quantity.unit == 1
     return is_duration and not any(map(says_microseconds, term.expr.names()))
 
@@ -141,7 +141,7 @@ def _unit_hint(terms: Sequence[Term]) -> str:
     for expr in (term.expr for term in terms if not term.quantity.needs_unit):
         unit = unit_in_name(expr.name) if isinstance(expr, Col) else None
         if unit and unit >= MILLISECOND:
-            return f"Going by its name, divide the duration by {unit_call(unit)}."
+            return f"Based on its name, divide the duration by {unit_call(unit)}."
     return _UNIT_HINT
 
 

@@ -1,4 +1,4 @@
-"""The names of units of time, and the units that the names of columns state."""
+"""Names time units, and infers them from column names."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _NOT_A_LENGTH = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
 
 
 def unit_in_name(column: str) -> float | None:
-    """The µs that 1 stands for in a column such as wait_ms, termDays or days_to_ship."""
+    """Returns the unit (in µs) implied by a name such as wait_ms, termDays or days_to_ship."""
     snake_case = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", column).lower()
     first, *others = snake_case.split("_")
     if others[1:] and others[-1] == "min" and (unit := unit_in_name(snake_case[: -len("_min")])):
@@ -52,6 +52,6 @@ def unit_call(unit: float) -> str:
 
 
 def nearest_unit(length: float) -> float:
-    """The named unit that differs from so many µs by the smallest factor."""
-    # Weeks are so close to days that a third of some days would pass for them.
+    """Returns the named unit that is closest to ``length`` µs on a log scale."""
+    # Skip weeks: they are so close to days that a day count divided by 3 would match them.
     return min(_UNITS.keys() - {7 * DAY}, key=lambda unit: abs(math.log(length / unit)))

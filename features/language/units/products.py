@@ -25,7 +25,7 @@ from tondo.features.language.units.sums import needs_conversion
 from tondo.features.language.units.terms import Term, in_seconds, number_in, with_args
 
 _FACTOR_HINT = (
-    "Leave out the factor, and the units are converted for you. If it has another purpose, apply "
+    "Remove the factor, and the units are converted for you. If it has another purpose, apply "
     "it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1)."
 )
 _MANUAL_CONVERSION = (
@@ -36,13 +36,13 @@ _MANUAL_CONVERSION = (
 
 @dataclass(frozen=True, slots=True)
 class Products:
-    """Converts products; ``convert_factor`` converts each of their factors."""
+    """Converts the units of products, using ``convert_factor`` for each factor."""
 
     convert_factor: Callable[[Expr], Term]
     findings: Findings
 
     def convert(self, call: Call) -> Term:
-        """A product or quotient, whose factors are taken together so that order does not matter."""
+        """Converts a product or quotient as a whole, so the order of factors does not matter."""
         if self._is_converted_by_hand(call):
             if any(isinstance(node, DurationLit) for node in walk(call)):
                 self.findings.warn(_MANUAL_CONVERSION)
@@ -62,7 +62,7 @@ class Products:
         return Term(_with_factors(call, iter(terms)), quantity, Term(unconverted, UNKNOWN))
 
     def _is_converted_by_hand(self, call: Call) -> bool:
-        """Whether it is ``(t1 - t2) / days(1) * 1e6``, which is right without a conversion."""
+        """Whether the call already converts its units, as in ``(t1 - t2) / days(1) * 1e6``."""
         if call.op != "mul":
             return False
         for ratio, factor in (call.args, call.args[::-1]):
@@ -76,7 +76,7 @@ class Products:
         return False
 
     def _convert_lengths(self, terms: list[Term], signs: list[int]) -> tuple[list[Term], Quantity]:
-        """The factors of a product of several lengths or rates in one unit, and its quantity."""
+        """Converts several durations or rates to one unit, and returns the product's quantity."""
         powers = {
             term: term.quantity.power * sign
             for term, sign in zip(terms, signs, strict=True)
@@ -109,7 +109,7 @@ class Products:
         return terms, power_of(Quantity(Kind.LENGTH, unit, is_duration), power)
 
     def _convert_pairwise(self, call: Call, factors: Iterator[Term]) -> Term:
-        """A product with at most one length or rate among its factors."""
+        """Converts a product in which at most one factor is a duration or rate."""
         a, b = (
             self._convert_pairwise(inner, factors)
             if (inner := _inner_product(call, arg)) is not None
@@ -142,7 +142,7 @@ class Products:
         return Term(product, quantity)
 
     def _undo_conversion(self, ratio: Term) -> Term:
-        """The ratio as written. Raises DefinitionError if it is a feature, which is converted."""
+        """Returns the unconverted ratio. Raises DefinitionError if it is another feature."""
         if ratio.unconverted is None:
             raise DefinitionError(
                 "lengths of time in different units cancel, and the result is then scaled as if "
@@ -168,7 +168,7 @@ def _is_correction(ratio: Term, factor: Term, sign: int) -> bool:
 
 
 def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
-    """What ``a * b ** sign`` measures, if at most one of the two has a unit."""
+    """Returns the quantity of ``a * b ** sign``, where at most one operand has a unit."""
     if a.quantity.has_unit:
         return rescale(a.quantity, 1 / float(number_in(b.expr) or 1) ** sign)
     if b.quantity.has_unit and sign < 0:
@@ -182,7 +182,7 @@ def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
 
 
 def _as_duration(terms: Sequence[Term], signs: Sequence[int]) -> Quantity | None:
-    """``(t1 - t2) * seconds(1)`` takes the difference as a number of seconds."""
+    """Returns the quantity of a product like ``(t1 - t2) * seconds(1)``, or None for any other."""
     if signs == [1, 1]:
         for length, factor in (terms, terms[::-1]):
             is_second = isinstance(factor.expr, DurationLit) and factor.expr.value == SECOND
@@ -192,7 +192,7 @@ def _as_duration(terms: Sequence[Term], signs: Sequence[int]) -> Quantity | None
 
 
 def _inner_product(call: Call, arg: Expr) -> Call | None:
-    """The argument, if it continues the product. A constant, which may convert a unit, ends it."""
+    """Returns the argument if it is a nested product without constants, which may convert units."""
     if not isinstance(arg, Call) or not {call.op, arg.op} <= {"mul", "div"}:
         return None
     return arg if all(number_in(each) is None for each in (*call.args, *arg.args)) else None
@@ -203,7 +203,7 @@ def _signed_args(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
 
 
 def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
-    """The factors of a product from left to right, with -1 for those that divide and else 1."""
+    """Yields a product's factors from left to right, each with its exponent (1 or -1)."""
     for arg, exponent in _signed_args(call, sign):
         yield from (
             _factors(inner, exponent)

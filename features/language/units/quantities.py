@@ -1,4 +1,4 @@
-"""What a value measures, and how scaling it or raising it to a power changes that."""
+"""Quantities (a value's dimension and unit), and how scaling and powers change them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PLAUSIBLE_TIMES = (6 * 10**14, 42 * 10**14)
 
 
 class Kind(Enum):
-    """What a value measures."""
+    """The dimension of a value, such as a time, a duration or a count."""
 
     TIME = auto()
     LENGTH = auto()
@@ -36,14 +36,15 @@ class Kind(Enum):
     CONSTANT = auto()
     UNKNOWN = auto()
     PENDING = auto()
-    """It depends on another view, which only a service resolves."""
+    """A value that depends on another view, and is unknown until its service is resolved."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """The µs that 1 stands for: ``unit`` after all constant factors, and ``base`` before them.
+    """The size of a number's unit in µs, before (``base``) and after (``unit``) constant factors.
 
-    ``column`` is set if only its name states the unit. An epoch counts from 1970.
+    ``column`` is set if the unit was inferred from that column's name. ``is_epoch`` is true for a
+    number that counts from 1970.
     """
 
     unit: float
@@ -54,7 +55,7 @@ class Scale:
 
 @dataclass(frozen=True, slots=True)
 class Quantity:
-    """What a value measures. For a length, ``unit`` is the µs that 1 stands for.
+    """A value's dimension and unit. For a length of time, ``unit`` is the unit's size in µs.
 
     ``is_duration`` means that the length comes from ``days()`` or the like. ``power`` is the
     exponent of time: -1 for a rate per ``unit``, where 0 is an unclear unit. For a ratio, ``unit``
@@ -69,12 +70,12 @@ class Quantity:
 
     @property
     def has_unit(self) -> bool:
-        """Whether it is a length of time, or a power of one."""
+        """Whether this is a length of time, or a power of one."""
         return self.kind in (Kind.LENGTH, Kind.POWER)
 
     @property
     def needs_unit(self) -> bool:
-        """Whether it is a duration that has not been converted to seconds or a larger unit."""
+        """Whether this is a duration that has not been converted to seconds or a larger unit."""
         return self.is_duration and self.unit < SECOND
 
 
@@ -89,7 +90,7 @@ def says_microseconds(name: str) -> bool:
 
 
 def quantity_of_test_value(name: str, value: object, dtype: DType) -> Quantity:
-    """What a feature measures of which only a test value is known: a number is in seconds."""
+    """Infers a feature's quantity from a test value. Plain numbers default to seconds."""
     if dtype == "time":
         return TIME
     if is_duration(value):
@@ -102,9 +103,9 @@ def rescale(length: Quantity, divisor: float) -> Quantity:
     if length.kind is Kind.POWER:
         return _rescale_power(length, divisor)
     unit = length.unit * divisor
-    for known in (1, MILLISECOND, SECOND, MINUTE):
-        if math.isclose(unit, known):
-            return replace(length, unit=known)
+    for named_unit in (1, MILLISECOND, SECOND, MINUTE):
+        if math.isclose(unit, named_unit):
+            return replace(length, unit=named_unit)
     is_nanoseconds = math.isclose(unit, 1e-3) and not length.is_duration
     # An average month or year is not a whole number of hours.
     is_calendar = 28 * DAY <= unit <= 366 * DAY
@@ -124,7 +125,7 @@ def _rescale_power(quantity: Quantity, divisor: float) -> Quantity:
 
 
 def power_of(quantity: Quantity, exponent: float) -> Quantity:
-    """What a power of the quantity measures."""
+    """Raises a quantity to a power."""
     power = quantity.power * exponent
     if not quantity.has_unit or not power:
         return UNKNOWN

@@ -27,7 +27,7 @@ _UNKNOWN_UNIT_HINTS = {
     Scale(1): "* 1_000_000 after it if it is in seconds",
     Scale(SECOND, base=SECOND): "its unit after it, as in * days(1)",
 }
-"""The units that Tondo chose, not the user, so that a plain column may well have another."""
+"""Hints for units that Tondo chooses implicitly, which a plain column may not match."""
 _TIME = Scale(math.nan)
 """Stands for a time, which has no unit until it is cast or subtracted."""
 
@@ -127,7 +127,7 @@ class ScaleCheck:
         is_converted = scale.base == SECOND and scale.unit >= HOUR
         if is_converted and factor > 0 and is_multiple(1 / factor, 3_600):
             self.warnings.append(
-                f"divides by {1 / factor:,.0f} after it has converted the seconds already. Remove "
+                f"divides by {1 / factor:,.0f} after the seconds were already converted. Remove "
                 "one of the two divisions."
             )
         is_seconds = scale.unit == SECOND and not scale.is_epoch
@@ -139,11 +139,11 @@ class ScaleCheck:
 
     def _check_divisor(self, scale: Scale) -> None:
         """Warns about a unit that is a thousand or a million times off from a usual one."""
-        usual = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks", 30 * DAY: "months"}
-        usual |= {365 * DAY: "years", 1461 * DAY // 4: "years", MINUTE: "minutes"}
+        common_units = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks", 30 * DAY: "months"}
+        common_units |= {365 * DAY: "years", 1461 * DAY // 4: "years", MINUTE: "minutes"}
         if scale.base < SECOND:  # pandas casts times to nanoseconds, so people divide by 1e9
-            usual[SECOND] = "seconds"
-        for unit, name in usual.items():
+            common_units[SECOND] = "seconds"
+        for unit, name in common_units.items():
             for error in (1e-6, 1e-3, 1e3):
                 # Hours times 1,000 may be a price, but nothing explains a short divisor.
                 is_short = scale.base * 1.5 < scale.unit and scale.base < SECOND < unit
@@ -160,16 +160,16 @@ class ScaleCheck:
         """Checks values that must share a unit; returns the scale of the result."""
         if any(scale is _TIME for scale in scales):
             return Scale(SECOND, base=SECOND) if op == "sub" else _TIME
-        known = [scale for scale in scales if scale is not None]
-        if not known:
+        known_scales = [scale for scale in scales if scale is not None]
+        if not known_scales:
             return None
-        first = known[0]
+        first = known_scales[0]
         for arg, scale in zip(args, scales, strict=True):
             if scale is None:
                 self._check_operand(op, first, arg)
             else:
                 self._check_pair(first, scale)
-        if not all(math.isclose(scale.unit, first.unit) for scale in known):
+        if not all(math.isclose(scale.unit, first.unit) for scale in known_scales):
             return None
         is_length = op == "mod" or (op == "sub" and number_in(args[1]) is None)
         return replace(first, is_epoch=first.is_epoch and not is_length)
@@ -212,7 +212,7 @@ class ScaleCheck:
 
 
 def _likely_unit(number: float, scale: Scale, op: str) -> float | None:
-    """The unit in which a constant makes sense, if it makes none in that of the scale."""
+    """Guesses a constant's intended unit if it is implausible in the scale's unit."""
     name, length = unit_name(scale.unit), number * scale.unit
     if not name:
         return None
@@ -256,12 +256,12 @@ def _scale_of_name(column: str) -> Scale | None:
 
 
 def _are_different(unit: float, other: float) -> bool:
-    """Whether both are usual units, and not the same. Twice a length is in no other unit."""
+    """Whether these are two different named units. A mere multiple of a unit does not count."""
     return len({unit_name(unit), unit_name(other)} - {""}) == 2
 
 
 def _describe(scale: Scale) -> str:
-    origin = f" (going by the name {scale.column!r})" if scale.column else ""
+    origin = f" (based on the name {scale.column!r})" if scale.column else ""
     return f"{unit_name(scale.unit)}{origin}"
 
 

@@ -1,4 +1,4 @@
-"""Units of values that are added, compared or chosen from, and so must share one."""
+"""Unifies the units of values that are added, compared or used as alternatives."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def in_one_unit(terms: list[Term], findings: Findings) -> tuple[list[Term], Quan
     """The terms in a common unit, and their quantity. Raises DefinitionError if there is none."""
     kinds = {term.kind for term in terms} - {Kind.CONSTANT}
     if Kind.TIME in kinds:
-        return terms, TIME  # type checking refuses times that are mixed with numbers
+        return terms, TIME  # type checking rejects times that are mixed with numbers
     if Kind.PENDING in kinds:
         return terms, PENDING
     lengths = [term.quantity for term in terms if term.quantity.has_unit]
@@ -65,18 +65,18 @@ def in_one_unit(terms: list[Term], findings: Findings) -> tuple[list[Term], Quan
 
 
 def is_rate_constant(expr: Expr) -> bool:
-    """Whether it is a constant such as ``100 / hours(1)``."""
+    """Whether the expression is a constant such as ``100 / hours(1)``."""
     return isinstance(expr, DurationLit) and not expr.unit
 
 
 def needs_conversion(terms: Sequence[Term], findings: Findings) -> bool:
-    """Whether a duration in microseconds meets seconds."""
+    """Whether the terms mix a duration in microseconds with a value in seconds."""
     quantities = [term.quantity for term in terms if term.quantity.has_unit]
     if {quantity.unit for quantity in quantities} != {1, SECOND}:
         return False
     if any(quantity.needs_unit for quantity in quantities):
         return True
-    # A name is too weak a reason to change a value: sales_us may be those of a country.
+    # A name alone does not justify converting a value: sales_us may mean US sales.
     findings.warn(
         "combines seconds with a value that seems to be in microseconds. If so, its values are "
         "wrong: divide that value by 1e6."
@@ -85,7 +85,7 @@ def needs_conversion(terms: Sequence[Term], findings: Findings) -> bool:
 
 
 def add_to_time(call: Call, a: Term, b: Term) -> Term:
-    """A sum or difference with a time: the seconds between two times, or a time that is moved."""
+    """Converts a sum or difference involving a time. The result is seconds or a shifted time."""
     time, other = (a, b) if a.kind is Kind.TIME else (b, a)
     unchanged = with_args(call, [a, b])
     if call.op == "sub" and (other.kind is Kind.TIME or time is b):
@@ -93,7 +93,7 @@ def add_to_time(call: Call, a: Term, b: Term) -> Term:
     if other.kind is Kind.PENDING:
         return Term(unchanged, SECONDS if call.op == "sub" else PENDING)
     if other.kind is not Kind.LENGTH:
-        return Term(unchanged, TIME)  # type checking refuses it
+        return Term(unchanged, TIME)  # type checking rejects it
     if other.quantity.unit not in (1, SECOND):
         raise unit_mismatch([other])
     length = other.expr.value if isinstance(other.expr, DurationLit) else None

@@ -23,7 +23,7 @@ class Term:
 
     @property
     def kind(self) -> Kind:
-        """The kind of its quantity."""
+        """The term's dimension."""
         return self.quantity.kind
 
 
@@ -42,7 +42,7 @@ def with_args(call: Call, terms: Sequence[Term]) -> Call:
 
 
 def in_seconds(term: Term) -> Term:
-    """The term converted to seconds if it is in microseconds, else as it is."""
+    """Converts a term from microseconds to seconds. Other terms are returned unchanged."""
     if not term.quantity.has_unit or term.quantity.unit != 1:
         return term
     expr, seconds = term.expr, replace(term.quantity, unit=SECOND)
