@@ -1,1 +1,1 @@
-"""Alerts: the checks that raise them, their record, silences, and delivery to receivers."""
+"""Alerts: checks, history, silences, and delivery to receivers."""

@@ -23,11 +23,17 @@ class AlertMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for alerts."""
 
     def alerts(self) -> Listing[ListedAlert]:
-        """The alerts of the last 30 days, the latest first."""
+        """Returns the alerts from the last 30 days, newest first."""
         return Listing(self._do(operations.alerts))
 
     def silence(self, resource: str, length: Length, reason: str = "") -> SilencedResource:
-        """Delivers no alerts of ``Kind/name`` for a time such as ``2h``; ``0s`` ends that."""
+        """Silences a resource's alerts temporarily.
+
+        Args:
+            resource: The resource as ``Kind/name``, such as ``Deployment/eta``.
+            length: How long to silence it, such as ``2h``. Pass ``0s`` to remove the silence.
+            reason: The reason, recorded in the audit log.
+        """
         request = {"resource": resource, "for": length_text(length), "reason": reason}
         return as_result(self._do(operations.silence, request=request))
 

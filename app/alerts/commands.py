@@ -1,4 +1,4 @@
-"""``tondo alerts``: what people are told, and when they are left alone."""
+"""``tondo alerts``: lists, silences and tests alerts."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
     )
 
 
-app = typer.Typer(help="See, silence and test alerts.", no_args_is_help=True)
+app = typer.Typer(help="List, silence and test alerts.", no_args_is_help=True)
 
 
 @app.command("list")
 def list_command(output: OutputOption = Output.table) -> None:
-    """List the alerts of the last 30 days, latest first."""
+    """List alerts from the last 30 days, newest first."""
     columns: Columns[ListedAlert] = {
         "SINCE": lambda row: brief(row["since"]),
         "ENDED": lambda row: brief(row["ended"]),
@@ -35,18 +35,18 @@ def list_command(output: OutputOption = Output.table) -> None:
 
 @app.command()
 def silence(
-    resource: Annotated[str, typer.Argument(metavar="KIND/NAME", help="What the alert is about.")],
+    resource: Annotated[str, typer.Argument(metavar="KIND/NAME", help="The resource to silence.")],
     length: Annotated[str, typer.Option("--for", metavar="TIME", help="How long, such as 2h.")],
-    reason: Annotated[str, typer.Option(help="The reason, for the record.")] = "",
+    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
 ) -> None:
-    """Silence the alerts of a resource for a while; 0s ends the silence."""
+    """Silence a resource's alerts temporarily; --for 0s removes the silence."""
     with usage():
         until = here().silence(resource, length, reason)["until"]
-    say(f"{resource} is silent until {until}")
+    say(f"{resource} is silenced until {until}")
 
 
 @app.command()
 def test() -> None:
     """Send a test alert to all receivers."""
     here().test_alerts()
-    say("every receiver has accepted a test alert and its end")
+    say("all receivers accepted the test alert and its resolution")

@@ -21,7 +21,7 @@ from tondo.app.times import read_length
 
 
 class Silence(BaseModel):
-    """A resource whose alerts are not delivered for a time, such as ``2h``."""
+    """A request to silence a resource's alerts for a duration, such as ``2h``."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -32,20 +32,20 @@ class Silence(BaseModel):
 
 @operation("POST", "/alerts/test", Role.OPERATOR, noted="Platform")
 def test_alerts(platform: Platform) -> AlertTestResult:
-    """Sends an alert and its end to all receivers now, to see whether they arrive."""
+    """Sends a test alert and its resolution to all receivers to verify delivery."""
     send_test(platform.clock, platform.settings)
     return {"sent": True}
 
 
 @operation("GET", "/alerts", Role.VIEWER, Scope.CHOSEN)
 def alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
-    """The alerts of the last 30 days, the latest first."""
+    """Lists the alerts from the last 30 days, newest first."""
     return visible_alerts(platform, who)
 
 
 @operation("POST", "/silences", Role.OWNER, Scope.CHOSEN)
 def silence(platform: Platform, who: Identity, request: Silence) -> SilencedResource:
-    """Delivers no alerts of a resource, or of a part of the platform, for a time."""
+    """Temporarily silences the alerts for a resource or platform component."""
     address = request.resource
     if address in PARTS:
         refuse_without(who, Role.OPERATOR, EVERYWHERE)

@@ -1,4 +1,4 @@
-"""Results of the operations on alerts, and what receivers get. Times are RFC 3339 in UTC."""
+"""Alert operation results and webhook payloads. Times are RFC 3339 in UTC."""
 
 from typing import NotRequired
 
@@ -30,7 +30,7 @@ class ListedAlert(_Alert):
 
 
 class SilencedResource(TypedDict):
-    """A resource whose alerts are not delivered until a time."""
+    """A silenced resource and the time at which the silence expires."""
 
     resource: str
     until: str

@@ -49,9 +49,13 @@ class DeploymentMethods(Calls):
     def rollout(
         self, deployment: str, order: str = "", *, reason: str = ""
     ) -> RolloutStatus | UndoneRollout:
-        """Shows how a new version takes over, or pauses, resumes, promotes or aborts it.
+        """Returns a rollout's status, or controls the rollout.
 
-        The order ``undo`` returns to the version before.
+        Args:
+            deployment: The deployment's name.
+            order: ``pause``, ``resume``, ``promote``, ``abort``, or ``undo`` to return to the
+                previous version. Omit it to get the status.
+            reason: The reason, for the audit log. Required for all actions except ``resume``.
         """
         if not order:
             return as_result(self._do(operations.rollout, deployment=deployment))
@@ -59,7 +63,7 @@ class DeploymentMethods(Calls):
         return as_result(self._do(operations.order_rollout, deployment=deployment, request=request))
 
     def check_rollout(self, deployment: str) -> RolloutOutcomes:
-        """Compares the outcomes of both versions, and rolls a worse one back."""
+        """Compares both versions on real outcomes, and rolls back the new one if it is worse."""
         title = f"rollout {deployment}"
         return as_result(self._work(operations.check_rollout, title, deployment=deployment))
 
@@ -71,20 +75,39 @@ class DeploymentMethods(Calls):
         request: Mapping[str, Any] | None = None,
         explain: bool = False,
     ) -> PredictionResponse:
-        """Gets one prediction from the service, with the model's version and degradation."""
+        """Returns one online prediction, with the model version and degradation level.
+
+        Args:
+            model: The name under which the model is served.
+            entities: The entity keys, such as ``{"carrier": "UA"}``.
+            request: The values of the request fields, if the model has any.
+            explain: Whether to include where each feature value came from.
+        """
         body = {"entities": json_row("entities", entities), "request": json_row("request", request)}
         return self.ask_model(model, body, explain=explain)
 
     def ask_model(
         self, model: str, body: Mapping[str, Any], *, explain: bool = False
     ) -> PredictionResponse:
-        """Sends a request to a served model, in the form of the prediction service."""
+        """Sends a raw request to a served model.
+
+        Args:
+            model: The name under which the model is served.
+            body: The JSON body, in the prediction service's format.
+            explain: Whether to include where each feature value came from.
+        """
         return as_result(self._do(operations.predict, model=model, request=body, explain=explain))
 
     def explain(self, request_id: str, *, of: str = "") -> PredictionExplanation:
-        """What each feature contributed to a served prediction, by default its likeliest class."""
+        """Returns each feature's contribution to a served prediction.
+
+        Args:
+            request_id: The response's ``request_id``. Append ``/1`` for its second row.
+            of: The class, target or quantile to explain. Defaults to the most likely class,
+                or to the first output.
+        """
         return as_result(self._do(operations.explain_prediction, request=request_id, of=of))
 
     def example(self, model: str) -> PredictionExample:
-        """A request to a served model, with keys and fields from its training set."""
+        """Returns an example request for a served model, taken from its training set."""
         return as_result(self._do(operations.example, model=model))

@@ -39,7 +39,7 @@ from tondo.serving.results import PredictionResponse
 
 
 class Order(BaseModel):
-    """An order to the rollout of a deployment, with its reason."""
+    """An action to apply to a deployment's rollout, with a reason."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -48,14 +48,14 @@ class Order(BaseModel):
 
 
 class Question(BaseModel):
-    """A request to a served model, in the form of the prediction service."""
+    """A request to a served model, in the prediction service's format."""
 
     model_config = ConfigDict(extra="allow")
 
 
 @operation("GET", "/rollouts/{deployment}", Role.VIEWER)
 def rollout(platform: Platform, who: Identity, deployment: str) -> RolloutStatus:
-    """The stages of a rollout, and what the latest one has found."""
+    """Returns a rollout's stages and the results of the latest stage."""
     state = rollout_of(platform, deployment)
     project = homes_in(platform)(f"Deployment/{deployment}")
     return {**state, "hint": hint_for(who, state["hint"], project)}
@@ -75,7 +75,7 @@ def order_rollout(
 
 @operation("POST", "/rollouts/{deployment}/outcomes", Role.OWNER)
 def check_rollout(platform: Platform, deployment: str, advance: Advance) -> RolloutOutcomes:
-    """Compares how the answers in a stage turned out, and takes back a version that is worse."""
+    """Compares both versions on real outcomes, and rolls back the new one if it is worse."""
     advance("compare outcomes", 0, 1)
     return check_outcomes(platform, deployment)
 
@@ -84,7 +84,7 @@ def check_rollout(platform: Platform, deployment: str, advance: Advance) -> Roll
 def explain_prediction(
     platform: Platform, who: Identity, request: str, of: str = ""
 ) -> PredictionExplanation:
-    """What each feature contributed to the prediction with this ``request_id``."""
+    """Returns each feature's contribution to the prediction with this ``request_id``."""
     return explain(platform, request, of, visible_families(platform, who))
 
 
@@ -107,7 +107,7 @@ def predict(
 
 
 def _served(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
-    """What is served under a public name. Raises NotFound for what the caller may not see."""
+    """Returns the spec of a model's deployment. Raises NotFound if the caller has no access."""
     name = of_caller(platform, who).model_called(model)
     with hidden_as(who, "Model", model), platform.catalog() as catalog:
         deployment, spec = deployment_of(name, catalog.list("Deployment"))
@@ -117,7 +117,7 @@ def _served(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
 
 @operation("GET", "/served/{model}/example", Role.VIEWER, Scope.CHOSEN)
 def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
-    """A request to a served model, with keys and fields from its training set."""
+    """Returns an example request for a served model, taken from its training set."""
     spec = _served(platform, who, model)
     with platform.gallery() as gallery:
         version = gallery.get(spec.family, spec.reference)

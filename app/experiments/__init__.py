@@ -1,1 +1,1 @@
-"""Experiments on served models: whether another version is better, and for whom."""
+"""A/B and shadow experiments that compare versions of a served model."""

@@ -22,19 +22,28 @@ class ExperimentMethods(Calls):
     def experiment(
         self, name: str, *, until: Moment | None = None, segment: str = ""
     ) -> ExperimentReport:
-        """Compares the arms of an experiment, after checking that the assignment is sound.
+        """Compares an experiment's arms, after checking that the assignment is valid.
 
-        ``segment`` is a key or request field whose values are compared as well.
+        Args:
+            name: The experiment's name.
+            until: Use only data before this time. Defaults to now.
+            segment: A key or request field to break the results down by.
         """
-        about = {"until": time_text(until) or "", "segment": segment}
-        return as_result(self._do(operations.experiment_report, experiment=name, **about))
+        options = {"until": time_text(until) or "", "segment": segment}
+        return as_result(self._do(operations.experiment_report, experiment=name, **options))
 
     def adapt(self, experiment: str) -> AdaptedExperiment:
-        """Gives the arms of an experiment that do better a larger share."""
+        """Shifts an experiment's traffic toward its better-performing arms."""
         return as_result(self._do(operations.adapt_experiment, experiment=experiment))
 
     def decide(self, experiment: str, arm: str, reason: str) -> DecidedExperiment:
-        """Ends an experiment, and deploys the version of one of its arms."""
+        """Ends an experiment and deploys the chosen arm's version.
+
+        Args:
+            experiment: The experiment's name.
+            arm: The arm whose version should get all traffic.
+            reason: The reason, recorded in the audit log.
+        """
         request = {"arm": arm, "reason": reason}
         return as_result(
             self._do(operations.decide_experiment, experiment=experiment, request=request)

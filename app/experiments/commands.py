@@ -1,4 +1,4 @@
-"""``tondo experiment``: whether another version is better, and for whom."""
+"""``tondo experiment``: reports on, adapts and ends experiments."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ app = typer.Typer(help="Compare versions of a served model.", no_args_is_help=Tr
 
 @app.command("report")
 def report_command(
-    name: Annotated[str, typer.Argument(help="An experiment.")],
+    name: Annotated[str, typer.Argument(help="The name of an experiment.")],
     until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Only data before this time.")
+        str | None, typer.Option(metavar="TIME", help="Use only data before this time.")
     ] = None,
     segment: Annotated[
         str, typer.Option(metavar="FIELD", help="Also compare each value of a key or field.")
     ] = "",
     html: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Also write a page with charts.")
+        Path | None, typer.Option(metavar="FILE", help="Also write an HTML report with charts.")
     ] = None,
     output: OutputOption = Output.table,
 ) -> None:
@@ -43,31 +43,32 @@ def report_command(
 
 @app.command()
 def decide(
-    name: Annotated[str, typer.Argument(help="An experiment that is running.")],
+    name: Annotated[str, typer.Argument(help="The name of a running experiment.")],
     arm: Annotated[str, typer.Option(help="The arm whose version should get all traffic.")],
-    reason: Annotated[str, typer.Option(help="The reason, for the record.")],
+    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")],
     output: OutputOption = Output.table,
 ) -> None:
     """End an experiment, and deploy the version of one of its arms."""
-    made = here().decide(name, arm, reason)
+    result = here().decide(name, arm, reason)
     text = (
-        f"Experiment/{made['experiment']} has ended, "
-        f"and Deployment/{made['deployment']} wants version {made['version']}"
+        f"Experiment/{result['experiment']} has ended, "
+        f"and Deployment/{result['deployment']} now targets version {result['version']}"
     )
-    show_one(made, output, lambda: text)
+    show_one(result, output, lambda: text)
 
 
 @app.command()
 def adapt(
-    name: Annotated[str, typer.Argument(help="An experiment that is running.")],
+    name: Annotated[str, typer.Argument(help="The name of a running experiment.")],
     output: OutputOption = Output.table,
 ) -> None:
-    """Give the arms that do better a larger share, as a running platform does automatically."""
-    made = here().adapt(name)
+    """Shift traffic toward the better arms, as a running platform does automatically."""
+    result = here().adapt(name)
     rows = [
-        [arm, f"{share:.1%}", cell(made["best"].get(arm))] for arm, share in made["shares"].items()
+        [arm, f"{share:.1%}", cell(result["best"].get(arm))]
+        for arm, share in result["shares"].items()
     ]
-    show_one(made, output, lambda: "\n".join(aligned([["ARM", "SHARE", "BEST"], *rows])))
+    show_one(result, output, lambda: "\n".join(aligned([["ARM", "SHARE", "BEST"], *rows])))
 
 
 def _text(report: ExperimentReport) -> str:
@@ -79,19 +80,19 @@ def _text(report: ExperimentReport) -> str:
     ]
     lines = [decision["text"] for decision in report["decisions"]]
     lines += ["", *aligned([header, *(row[: len(header)] for row in arms)])]
-    compared = [*report["metrics"], *report["segments"]]
-    if compared:
+    comparisons = [*report["metrics"], *report["segments"]]
+    if comparisons:
         names = ["METRIC", "ARM", "SEGMENT", "UNITS", "CONTROL", "DIFFERENCE", "LOW", "HIGH", "P"]
-        lines += ["", *aligned([names, *map(_cells, compared)])]
+        lines += ["", *aligned([names, *map(_cells, comparisons)])]
     return "\n".join(lines)
 
 
 def _cells(row: ArmComparison) -> list[str]:
     values = row["control"], row["difference"], row["low"], row["high"]
-    chance = row["pValue"]
+    p_value = row["pValue"]
     return [
         *(row["metric"], row["arm"], row["segment"] or "-"),
         f"{row['units'][0]:,}+{row['units'][1]:,}",
         *map(cell, values),
-        "-" if chance is None else "<0.0001" if chance < 0.0001 else f"{chance:.4f}",
+        "-" if p_value is None else "<0.0001" if p_value < 0.0001 else f"{p_value:.4f}",
     ]

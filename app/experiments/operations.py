@@ -18,7 +18,7 @@ from tondo.features.system.progress import no_progress
 
 
 class Decision(BaseModel):
-    """The arm of an experiment that is to answer everybody."""
+    """The arm that should get all traffic, and the reason for choosing it."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -50,5 +50,5 @@ def decide_experiment(
 
 @operation("POST", "/experiments/{experiment}/adaptation", Role.OWNER)
 def adapt_experiment(platform: Platform, experiment: str) -> AdaptedExperiment:
-    """Gives the arms that do better a larger share."""
+    """Shifts an experiment's traffic toward its better-performing arms."""
     return adapt(platform, experiment)

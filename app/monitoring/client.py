@@ -26,7 +26,12 @@ class MonitoringMethods(Calls):
         return as_result(self._work(operations.check, f"check {service}", service=service))
 
     def check_monitor(self, monitor: str, until: Moment | None = None) -> MonitorCheck:
-        """Compares recent data with the champion's training data."""
+        """Checks for drift by comparing recent data with the champion's training data.
+
+        Args:
+            monitor: The monitor's name.
+            until: The end of the monitor's window. Defaults to now.
+        """
         request = {"until": time_text(until)}
         title = f"monitor {monitor}"
         return as_result(
@@ -42,9 +47,14 @@ class MonitoringMethods(Calls):
         every: Length | None = None,
         within: Length = "7d",
     ) -> LiveQuality:
-        """Scores each version's logged predictions on outcomes that became known ``within`` a time.
+        """Scores each version's logged predictions against real outcomes.
 
-        There is one row for each version and, with ``every``, for each step of time.
+        Args:
+            family: The model family.
+            since: Use only predictions made at or after this time.
+            until: Use only predictions made before this time.
+            every: Return one row per version and interval of this length, such as ``1d``.
+            within: The maximum delay between a prediction and its outcome.
         """
         request = {"from": time_text(since), "until": time_text(until)}
         request |= {"every": length_text(every), "within": length_text(within)}
@@ -52,5 +62,9 @@ class MonitoringMethods(Calls):
         return as_result(self._work(operations.quality, title, family=family, request=request))
 
     def model_health(self, family: str = "") -> Listing[ModelHealth]:
-        """How well models are maintained: the findings on each champion, the worst first."""
+        """Returns the health findings for each champion, least healthy first.
+
+        Args:
+            family: The model family to check. Defaults to all families.
+        """
         return Listing(self._do(operations.health, family=family))

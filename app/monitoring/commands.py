@@ -28,17 +28,17 @@ app = typer.Typer(help="Check data drift and live model quality.", no_args_is_he
 
 @app.command()
 def check(
-    name: Annotated[str, typer.Argument(help="A monitor.")],
+    name: Annotated[str, typer.Argument(help="The name of a monitor.")],
     until: Annotated[
         str | None,
         typer.Option(metavar="TIME", help="The end of the monitor's window. Default: now."),
     ] = None,
     acts: Annotated[
         bool,
-        typer.Option("--act", help="Record the result, and start a run if a rule decides so."),
+        typer.Option("--act", help="Record the result, and start a run if a rule triggers one."),
     ] = False,
     also: Annotated[
-        list[str] | None, typer.Option(hidden=True, help="More monitors, checked before it.")
+        list[str] | None, typer.Option(hidden=True, help="Other monitors to check first.")
     ] = None,
     output: OutputOption = Output.table,
 ) -> None:
@@ -47,14 +47,14 @@ def check(
     Also shows what the monitor's rules decide.
     """
     if not acts:
-        checked = here().check_monitor(name, until)
-        show_one(checked, output, lambda: _text(checked))
+        result = here().check_monitor(name, until)
+        show_one(result, output, lambda: _text(result))
         return
-    for another in also or ():
+    for monitor in also or ():
         try:
-            _act_on(another, until)
-        except Exception as error:  # which is in its status, and must not stop the other checks
-            note(f"{another}: {getattr(error, 'what', error)}")
+            _act_on(monitor, until)
+        except Exception as error:  # recorded in the monitor's status; continue with the rest
+            note(f"{monitor}: {getattr(error, 'what', error)}")
     data = _act_on(name, until)
     show_one(data, output, lambda: _text(data))
 
@@ -66,8 +66,8 @@ def _act_on(name: str, until: str | None) -> MonitorCheck:
 
     end = end_of(platform().clock, until)
     with progress(f"monitor {name}") as advance:
-        called = platform().called("Monitor", name)
-        return check_monitor(platform(), called, end, advance, acts=True)
+        full_name = platform().called("Monitor", name)
+        return check_monitor(platform(), full_name, end, advance, acts=True)
 
 
 @app.command()
@@ -115,19 +115,19 @@ def _metric(name: str) -> Callable[[VersionQuality], float | None]:
 
 
 def _text(data: MonitorCheck) -> str:
-    fresh = [_fresh(each) for each in data["freshness"]]
+    freshness = [_fresh(each) for each in data["freshness"]]
     header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE"]
     header += ["MISSING", "IN TRAINING", "NEW", "EXPECTED"]
-    rules = [f"Rule/{n}: {made['decision']}: {made['why']}" for n, made in data["rules"].items()]
+    rules = [f"Rule/{n}: {rule['decision']}: {rule['why']}" for n, rule in data["rules"].items()]
     rules += [f"started {data['run']}"] if data.get("run") else []
     table = aligned([header, *map(_cells, data["columns"])]) if data["columns"] else []
-    return "\n".join([data["text"], *table, *fresh, *rules])
+    return "\n".join([data["text"], *table, *freshness, *rules])
 
 
 def _fresh(source: SourceFreshness) -> str:
     if source["stale"]:
         return f"{source['source']}: STALE, no event for longer than the monitor allows"
-    return f"{source['source']}: newest event known since {brief(source['newest'])}"
+    return f"{source['source']}: newest event arrived at {brief(source['newest'])}"
 
 
 def _cells(column: ColumnDrift) -> list[str]:

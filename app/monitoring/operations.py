@@ -24,7 +24,7 @@ from tondo.features.system.progress import Advance
 
 
 class Quality(BaseModel):
-    """Which predictions to score, and how long afterwards their outcomes count."""
+    """The period of predictions to score, and the maximum delay of their outcomes."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -60,7 +60,7 @@ def check(platform: Platform, service: str, advance: Advance) -> ConsistencyChec
 
 @operation("GET", "/health", Role.VIEWER, Scope.CHOSEN)
 def health(platform: Platform, who: Identity, family: str = "") -> list[ModelHealth]:
-    """How well models are maintained: the findings on each champion, the worst first."""
+    """Returns the health findings for each champion, least healthy first."""
     if family:
         seen(who, platform, {"family": family})
     families = families_in(platform)

@@ -21,7 +21,7 @@ routes = Routes("Observations")
 
 @routes.add("GET", "/monitors/{monitor}/results", Role.VIEWER)
 def drift(platform: Installed, monitor: str) -> list[RecordedDriftCheck]:
-    """What the latest checks of a monitor found, the oldest first."""
+    """Returns a monitor's recent check results, oldest first."""
     return results(platform.home, monitor)
 
 
@@ -32,7 +32,7 @@ def prediction_record(
     request: str,
     recompute: Annotated[bool, Query(description="Also compute the features offline.")] = False,
 ) -> PredictionRecord:
-    """Who answered the request with this ``request_id``, and from which features."""
+    """Returns the model version and feature values that served this ``request_id``."""
     is_visible = visible_families(platform, who)
     return record_of(platform, request, has_recomputed=recompute, is_visible=is_visible)
 
@@ -41,5 +41,5 @@ def prediction_record(
 def latest_predictions(
     platform: Installed, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20
 ) -> list[LoggedPrediction]:
-    """What the models of a family answered last, newest first, as far as it is in the log."""
+    """Returns a model family's latest logged predictions, newest first."""
     return latest_answers(platform.lake(), family, limit)

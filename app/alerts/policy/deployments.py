@@ -25,7 +25,7 @@ TO_RELOAD = MINUTE
 
 
 def rollout_alerts(deployments: Iterable[Stored]) -> Iterator[Finding]:
-    """An alert for each new version that was refused or rolled back while another is served."""
+    """Yields an alert for each rejected or rolled-back version while another is serving."""
     for address, progress in _unsteady(deployments):
         if progress.serving is None or progress.target is None:
             continue
@@ -39,11 +39,12 @@ def rollout_alerts(deployments: Iterable[Stored]) -> Iterator[Finding]:
 def unserved_alerts(
     deployments: Iterable[Stored], training: Collection[str], started: int, now: int
 ) -> Iterator[Finding]:
-    """An alert for each deployment that answers no request.
+    """Yields an alert for each deployment that is not serving requests.
 
-    ``training`` are the families with a run in progress. Waiting for a version to load counts from
-    when the control loop ``started`` (UTC µs), because nothing loads while the platform is down.
-    Waiting for a version to exist does not, or restarts could put off the alert for ever.
+    ``training`` lists the families with a run in progress. The wait for a version to load is
+    measured from when the control loop ``started`` (UTC µs), because nothing loads while the
+    platform is down. The wait for a version to exist is not, or restarts could postpone the alert
+    forever.
     """
     for stored in deployments:
         if not (why := why_unserved(stored.status)):
@@ -71,7 +72,7 @@ def _unsteady(deployments: Iterable[Stored]) -> Iterator[tuple[str, Progress]]:
 
 
 def _is_refused(progress: Progress) -> bool:
-    """Whether the target was refused for good, or again after a retry."""
+    """Returns whether the target was rejected permanently, or again after a retry."""
     verdict = progress.verdict
     if verdict is None or not verdict.refused:
         return False

@@ -1,4 +1,4 @@
-"""Finds what people should be told, in the state of the platform: pure functions."""
+"""Pure functions that derive alerts from the platform's state."""
 
 from __future__ import annotations
 
@@ -30,17 +30,17 @@ PAUSES: Mapping[str, int] = {
     "late": RECENT,
     "spent": DAY,
 }
-"""The ``pause`` of the kinds of alerts that have one."""
+"""The ``Alert.pause`` (µs) for each alert kind that is prone to flapping."""
 NOT_YET = "no result yet"
-"""Why something is unknown just after a start."""
+"""The reason reported until a check finishes for the first time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """Something that goes on at a resource (``Deployment/NAME``).
+    """An ongoing problem with a resource, such as ``Deployment/NAME``.
 
-    ``version`` is that of the model, if the next one is another matter. An alert that ended less
-    than ``pause`` µs ago goes on if it returns.
+    ``version`` is set if each model version gets a separate alert. An alert that fires again within
+    ``pause`` µs of being resolved is reopened.
     """
 
     resource: str
@@ -51,7 +51,7 @@ class Alert:
     pause: int = 0
 
     def __post_init__(self) -> None:
-        # Alerts leave the platform, where an erasure cannot follow.
+        # Alerts go to external systems, where personal data cannot be erased.
         object.__setattr__(self, "text", without_row_values(self.text))
 
 
@@ -75,7 +75,7 @@ def budget_alerts(
     month: Mapping[str, Counts],
     estimates: Mapping[int, Mapping[str, int]],
 ) -> Iterator[Alert]:
-    """The alerts on service levels, given chains, deployments and projects.
+    """Yields SLO alerts for the given chains, deployments and projects.
 
     ``hour`` has the requests of the last hour by model, ``month`` those of the ``WINDOW``.
     ``estimates`` has the failures among them that were estimated, by length of time and model.
@@ -89,31 +89,31 @@ def budget_alerts(
     for model, resource in {**served_models(resources), **chains_in(resources)}.items():
         if model not in failing:
             continue
-        counts, promised = hour.get(model, Counts()), projects[resource.project].slo.availability
+        counts, target = hour.get(model, Counts()), projects[resource.project].slo.availability
         hint = f"Run: tondo slo {resource.project}".strip()
-        rate = spent(counts, promised) or 0
+        rate = spent(counts, target) or 0
         if rate >= FAST:
             text = (
                 f"{counts.failed:,} of {counts.requests:,} requests failed in the last hour, "
-                f"{rate:.0f} times as many as the promised {promised:.6g} allows"
+                f"{rate:.0f} times as many as the SLO of {target:.6g} allows"
                 f"{_estimate_note(estimates.get(RECENT, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
         if counts.is_slow:
-            share = f"{counts.late / counts.answered:.0%} of {counts.answered:,} answers"
-            promised_ms = f"the promised {projects[resource.project].slo.p99_ms:g} ms"
-            text = f"{share} in the last hour took longer than {promised_ms}"
+            share = f"{counts.late / counts.answered:.0%} of {counts.answered:,} responses"
+            latency_slo = f"the SLO of {projects[resource.project].slo.p99_ms:g} ms"
+            text = f"{share} in the last hour took longer than {latency_slo}"
             yield Alert(resource.address, "late", text, hint, pause=PAUSES["late"])
-        whole = month.get(model, Counts())
-        if is_spent(whole, promised):
+        total = month.get(model, Counts())
+        if is_spent(total, target):
             text = (
-                f"the error budget is spent: {whole.failed:,} of {whole.requests:,} requests in "
-                f"{WINDOW // DAY} days failed, more than the promised {promised:.6g} allows"
+                f"the error budget is spent: {total.failed:,} of {total.requests:,} requests in "
+                f"{WINDOW // DAY} days failed, more than the SLO of {target:.6g} allows"
                 f"{_estimate_note(estimates.get(WINDOW, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "spent", text, hint, pause=PAUSES["spent"])
 
 
 def _estimate_note(failures: int) -> str:
-    # Also for 0, because an alert whose words change is delivered again.
+    # Included even for 0, because an alert is delivered again when its wording changes.
     return f" (failures estimated for downtime: {failures:,})"

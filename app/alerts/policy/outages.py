@@ -1,4 +1,4 @@
-"""Finds what people should be told of parts of the platform that have stopped: pure functions."""
+"""Pure functions that turn component outages into alerts."""
 
 from __future__ import annotations
 
@@ -20,24 +20,23 @@ from tondo.app.check_failures import Unknown
 
 KINDS = get_args(OutageKind)
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
-    "door": (FRONT_DOOR, "door", "No request is answered until it is back. Run: tondo status"),
-    "disk": (DISK, "disk", "Changes stop when it is full. Run: tondo lake maintain"),
+    "door": (FRONT_DOOR, "door", "Requests fail until the proxy is back. Run: tondo status"),
+    "disk": (DISK, "disk", "Writes fail once the disk is full. Run: tondo lake maintain"),
     "predictors": (PREDICTORS, "replicas", "Ray Serve replaces replicas. Run: tondo status"),
-    "catalog": (CATALOG, "catalog", "Other tools read old tables. Run: tondo lake publish"),
-    "store": (ONLINE_STORE, "store", "Answers lack features. Run: tondo doctor"),
-    "services": (SERVICES, "service", "To start what is missing, run: tondo up"),
+    "catalog": (CATALOG, "catalog", "Other tools see stale tables. Run: tondo lake publish"),
+    "store": (ONLINE_STORE, "store", "Predictions are missing features. Run: tondo doctor"),
+    "services": (SERVICES, "service", "To start the missing services, run: tondo up"),
 }
-"""What to tell for each field of Stopped, the most urgent first."""
+"""The resource, alert kind and hint for each component, most urgent first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """Why the online store, the predictors and some of the streams do not work.
+    """The current problem with each platform component.
 
-    An empty text means that a part works, ``Unknown`` that its check has no result.
-
-    ``catalog`` says why the company's catalog is out of date, ``door`` why no request of clients is
-    answered, ``disk`` how little room is left, and ``services`` which optional ones are down.
+    An empty string means that the component is healthy, and ``Unknown`` that its check has no
+    result. ``catalog`` is the external catalog, ``door`` the HTTP proxy, ``disk`` the free disk
+    space, and ``services`` the optional services.
     """
 
     store: str | Unknown = ""
@@ -50,13 +49,13 @@ class Stopped:
 
 
 def streams_in(resources: Iterable[Resource]) -> dict[str, Resource]:
-    """The source of each stream."""
+    """Returns the streaming sources by stream name."""
     sources = (each for each in resources if each.kind == "Source")
     return {name: each for each in sources if (name := each.spec["definition"].get("stream"))}
 
 
 def part_findings(stopped: Stopped) -> dict[OutageKind, list[Finding]]:
-    """What is known about each part of the platform, by the kind of its alert."""
+    """Returns the findings for each platform component, by alert kind."""
     findings: dict[OutageKind, list[Finding]] = {}
     for name, (part, kind, hint) in _HINTS.items():
         why = getattr(stopped, name)
@@ -68,9 +67,9 @@ def part_findings(stopped: Stopped) -> dict[OutageKind, list[Finding]]:
 
 
 def stream_findings(stopped: Stopped, sources: Mapping[str, Resource]) -> Iterator[Finding]:
-    """An alert for each stream that stands still; ``sources`` are those of ``streams_in``.
+    """Yields an alert for each stalled stream. ``sources`` comes from ``streams_in``.
 
-    Streams cannot go on without the store, so its outage hides whether they would work.
+    Streams depend on the online store, so their state is unknown while it is down.
     """
     if isinstance(stopped.streams, Unknown):
         yield stopped.streams

@@ -1,4 +1,4 @@
-"""Tells people of alerts: notes them in the control loop, and sends them."""
+"""Runs the alert checks in the control loop, then records and delivers their alerts."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from tondo.features.system.clock import Clock
 
 Check = Callable[[], Iterable[Finding]]
 _KINDS: Mapping[str, tuple[str, ...]] = {"budget": ("budget", "late", "spent")}
-"""The kinds of alerts of the checks that raise several; others raise that of their name."""
+"""The alert kinds of checks that raise several. For other checks, the kind is the check's name."""
 _DATA_TIMING = Timing(shortest=30 * SECOND, longest=5 * MINUTE, timeout=10 * MINUTE)
 _log = logging.getLogger("tondo.control")
 
@@ -61,7 +61,7 @@ class Alerting:
         self._levels = LevelLedger(platform.home.levels)
         self._book = AlertBook(platform.home.alerts)
         self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
-        # These read the lake or ask the replicas, which the control loop must not wait for.
+        # These read the lake or query the replicas, which the control loop must not wait for.
         slow: dict[str, Check] = {
             "data": partial(expectation_alerts, platform),
             "skew": partial(skew_alerts, platform),
@@ -75,7 +75,7 @@ class Alerting:
         self.delivery = Delivery(platform)
 
     def __call__(self) -> None:
-        """Records what is wrong with models and data."""
+        """Runs the model and data checks, and records their alerts."""
         now, catalog = self._clock.now(), self._catalog
         refresh(*self._background.values())
         checks: dict[str, Check] = {
@@ -92,7 +92,7 @@ class Alerting:
         self._ledger.save(checked_at=now)
 
     def note_outages(self, find: Callable[[], Stopped]) -> None:
-        """Records which parts of the platform have stopped."""
+        """Records which platform components are down."""
         stopped = find()
 
         def streams() -> Iterable[Finding]:
@@ -105,7 +105,7 @@ class Alerting:
         self._ledger.save()
 
     def note_chore(self, name: str, error: Exception | None) -> None:
-        """Takes the outcome of a chore. One that keeps failing raises an alert, as a check does."""
+        """Records a background task's outcome. Persistent failures raise an alert."""
         self._ledger.update(name, [failure_of(error)] if error else [], self._clock.now())
 
     def _unserved(self, now: int) -> Iterable[Finding]:
@@ -118,14 +118,14 @@ class Alerting:
         return budget_alerts(stored, hour, month, self._levels.coverage(now).estimates)
 
     def _latest(self, name: str) -> Iterable[Finding]:
-        """The last findings of a background check, without those of resources deleted since."""
+        """Returns a background check's latest findings, omitting deleted resources."""
         result = self._background[name].result
         if isinstance(result, Unknown):
             return [result]
         return [finding for finding in result if self._exists(finding.resource)]
 
     def _note(self, findings: Mapping[str, Sequence[Finding]]) -> None:
-        """Records the findings of some checks, by the name of the check."""
+        """Records findings, which are keyed by check name."""
         now, has_receiver = self._clock.now(), self._settings.has_receiver
         alerts, unknown = list[Alert](), dict[str, set[str]]()
         for check, results in findings.items():
@@ -142,21 +142,21 @@ class Alerting:
     def _undecided(
         self, unknown: Mapping[str, set[str]], current: Sequence[Alert], now: int
     ) -> list[Alert]:
-        """The open alerts that no check has a result on; ``unknown`` has resources by kind."""
+        """Returns open alerts whose check has no result. ``unknown`` lists resources by kind."""
         if not any(unknown.values()):
             return []
         decided = {(alert.resource, str(alert.kind)) for alert in current}
         return [
-            _as_alert(noted)
-            for noted in self._book.read(now)[0]
-            if noted.ended is None
-            and unknown.get(noted.kind, set()) & {"", noted.resource}
-            and (noted.resource, noted.kind) not in decided
-            and self._exists(noted.resource)
+            _as_alert(record)
+            for record in self._book.read(now)[0]
+            if record.ended is None
+            and unknown.get(record.kind, set()) & {"", record.resource}
+            and (record.resource, record.kind) not in decided
+            and self._exists(record.resource)
         ]
 
     def _exists(self, address: str) -> bool:
-        """Whether a resource exists, or may: the catalog can be what does not answer."""
+        """Returns whether a resource exists, assuming that it does if the catalog is down."""
         kind, _, name = address.partition("/")
         try:
             return address in PARTS or self._catalog.find(kind, name) is not None
@@ -169,21 +169,21 @@ def _run(check: Check) -> list[Finding]:
 
 
 def _findings(check: Check) -> list[Finding]:
-    """All findings of a check. Its error must not stop the other checks."""
+    """Runs a check, catching any error so that the other checks still run."""
     try:
         return _run(check)
     except Exception as error:
-        _log.warning("a check for alerts failed", exc_info=error)
+        _log.warning("an alert check failed", exc_info=error)
         return [failure_of(error)]
 
 
-def _as_alert(noted: Noted) -> Alert:
-    kind, pause = cast(Any, noted.kind), PAUSES.get(noted.kind, 0)
-    return Alert(noted.resource, kind, noted.text, noted.hint, noted.version, pause)
+def _as_alert(record: Noted) -> Alert:
+    kind, pause = cast(Any, record.kind), PAUSES.get(record.kind, 0)
+    return Alert(record.resource, kind, record.text, record.hint, record.version, pause)
 
 
 def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
-    """The alerts of the last 30 days, latest first, with the state of their delivery."""
+    """Returns the alerts from the last 30 days with their delivery state, newest first."""
     alerts, silenced = AlertBook(home.alerts).read(clock.now())
     states = delivery_states(home, alerts, silenced)
     return [
@@ -198,7 +198,7 @@ def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
 
 
 def silence_alerts(platform: Platform, resource: str, length: int, reason: str) -> str:
-    """Delivers no alerts of a resource for a time (µs). Returns when that ends.
+    """Silences a resource's alerts for ``length`` µs and returns the expiry time.
 
     Raises NotFound if there is no such resource.
     """

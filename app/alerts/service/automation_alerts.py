@@ -1,4 +1,4 @@
-"""Alerts for failed trainings, materializations and jobs that the platform started."""
+"""Alerts for failed training runs, materializations and jobs that the platform started."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from tondo.app.monitoring.policy.retraining import ACTED
 from tondo.features.durations import MINUTE
 
 _TO_RECOVER = MINUTE
-"""A schedule tries again at each look, so an error has to last before it raises an alert."""
+"""A schedule retries on every poll, so an error must last this long to raise an alert."""
 
 
 class _Failure(NamedTuple):
-    """A training of a family that ``starter``, a schedule or rule, began ``at`` UTC µs."""
+    """A failed training run that ``starter``, a schedule or rule, started ``at`` (UTC µs)."""
 
     at: int
     starter: Stored
@@ -31,7 +31,7 @@ class _Failure(NamedTuple):
 
 
 def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
-    """An alert for each failed automatic training, until a later one of the family succeeds."""
+    """Yields an alert for each failed automatic run, until the family trains successfully."""
     starters = {each.resource.address: each for each in catalog.list("Rule", "Schedule")}
     if not starters:
         return
@@ -42,7 +42,7 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
     for failure in latest.values():
         family = catalog.find("ModelFamily", failure.family)
         if family is not None and not _has_recovered(catalog, failure):
-            # The alert must be in the model's project, which that of a rule need not be.
+            # The alert must be in the model's project, which may differ from the rule's.
             is_same = family.resource.project == failure.starter.resource.project
             subject = failure.starter if is_same else family
             by_resource.setdefault(subject.resource.address, []).append(failure)
@@ -58,7 +58,7 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
 
 
 def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
-    """An alert for each schedule of a view whose last job failed, or that cannot start one."""
+    """Yields an alert for each materialization schedule whose job failed or cannot start."""
     for schedule in catalog.list("Schedule"):
         if not (view := schedule.resource.spec.get("view")):
             continue
@@ -76,14 +76,14 @@ def _failed_runs(catalog: Catalog, starters: dict[str, Stored]) -> Iterator[_Fai
         starter = starters.get(str(run.status.detail.get("by")))
         if starter is not None and run.created_at >= starter.created_at:
             family, by = run.resource.spec["model"], starter.resource.address
-            text = f"the training of {family} that {by} started failed: {message_of(run)}"
+            text = f"training of {family} (started by {by}) failed: {message_of(run)}"
             hint = f"For details: tondo runs show {run.resource.name}"
             hint += f"; to train again: tondo train {family}"
             yield _Failure(run.created_at, starter, family, text, hint)
 
 
 def _failed_starts(starters: dict[str, Stored]) -> Iterator[_Failure]:
-    """The trainings that rules gave up on before there was a run."""
+    """Yields a failure for each rule that could not start its training run."""
     for address, rule in starters.items():
         acted = rule.status.condition(ACTED)
         if rule.resource.spec.get("then") != "retrain" or acted is None or acted.status:
@@ -91,12 +91,12 @@ def _failed_starts(starters: dict[str, Stored]) -> Iterator[_Failure]:
         if acted.reason in ("Refused", FAILED):
             version, _, why = acted.message.partition(": ")
             family = version.rpartition(":")[0]
-            text = f"{address} could not start a training of {family}: {why}"
+            text = f"{address} could not start training {family}: {why}"
             yield _Failure(acted.at, rule, family, text, f"Run: tondo train {family}")
 
 
 def _has_recovered(catalog: Catalog, failure: _Failure) -> bool:
-    """Whether a later training of the family succeeded, regardless of who started it."""
+    """Returns whether a later run of the family succeeded, regardless of who started it."""
     return any(
         run.status.phase == UNCHANGED
         or (run.status.phase == SUCCEEDED and run.status.detail.get("version"))
@@ -106,7 +106,7 @@ def _has_recovered(catalog: Catalog, failure: _Failure) -> bool:
 
 
 def _refusal(schedule: Stored, kind: AutomationKind, now: int) -> Finding | None:
-    """That a schedule cannot start its work, if so."""
+    """Returns a finding if the schedule cannot start its job."""
     if schedule.status.phase != "Refused":
         return None
     address, refused = schedule.resource.address, schedule.status.conditions[0]

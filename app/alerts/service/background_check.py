@@ -1,4 +1,4 @@
-"""Repeats a check in a thread, because what it asks may be slow or never answer."""
+"""Runs a check periodically in a thread, because it may be slow or hang."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ T = TypeVar("T")
 _MOST_THREADS = 3
 """A thread cannot be stopped, so attempts that hang must not pile up."""
 _REST = 20
-"""The pause after an attempt is so many times its duration, within the bounds of its timing."""
+"""The pause after an attempt as a multiple of its duration, clamped by the check's timing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The shortest and longest pause between attempts, and when one has timed out; all in µs."""
+    """The minimum and maximum pause between attempts, and the timeout of each attempt, in µs."""
 
     shortest: int
     longest: int
@@ -70,7 +70,7 @@ class BackgroundCheck(Generic[T]):
         with self._lock:
             if number == self._attempts:
                 self._record(result, self._clock.now())
-            elif number > self._reported:  # slow, but still the latest answer
+            elif number > self._reported:  # slow, but still the latest result
                 self.result = result
             self._reported = max(self._reported, number)
 
@@ -86,7 +86,7 @@ class BackgroundCheck(Generic[T]):
 
 
 def refresh(*checks: BackgroundCheck[Any], wait: int = SECOND) -> None:
-    """Starts the checks that are due, and waits for them for at most ``wait`` µs in all."""
+    """Starts the checks that are due, and waits up to ``wait`` µs in total for them."""
     threads = [thread for check in checks if (thread := check.start())]
     end = time.monotonic() + wait / SECOND
     for thread in threads:

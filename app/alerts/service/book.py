@@ -1,4 +1,4 @@
-"""The record of alerts: which go on, whom they still have to reach, and which are silenced."""
+"""Stores alerts, their delivery state, and silences."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _WORD = re.compile(r"[^\W\d_]+")
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """An alert on record. Times are in UTC µs.
+    """A stored alert. Times are in UTC µs.
 
     ``ended`` is None while it is open. ``due`` is when to queue it for the receivers, None if there
     is nothing new. ``tries`` counts how often it was queued. Only earlier releases stored a
@@ -52,18 +52,18 @@ class Noted:
 
     @property
     def is_delivered(self) -> bool:
-        """Whether it has been handed to the outbox."""
+        """Whether the alert has been added to the outbox."""
         return self.tries > 0 and not self.problem
 
     @property
     def is_missed(self) -> bool:
-        """Whether it was never delivered and no delivery is planned."""
+        """Whether the alert was never delivered and no delivery is scheduled."""
         return self.due is None and not self.is_delivered
 
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """Until when (UTC µs) nothing is delivered, why, and who said so."""
+    """A silence with its expiry time (UTC µs), reason and author."""
 
     until: int
     reason: str = ""
@@ -72,7 +72,7 @@ class Silence:
 
 @dataclass(frozen=True, slots=True)
 class AlertBook:
-    """Alerts in a file, which the control loop and commands may change at the same time."""
+    """A SQLite store of alerts that the control loop and commands can update concurrently."""
 
     path: Path
 
@@ -84,14 +84,14 @@ class AlertBook:
         deliver: bool,
         kinds: Collection[str] = get_args(AlertKind),
     ) -> None:
-        """Records all ``alerts`` of some ``kinds`` that go on now; the others have ended.
+        """Records the firing ``alerts``, and resolves all other alerts of these ``kinds``.
 
-        If there is a receiver, new ones are delivered, then each other cause, and the end.
+        With ``deliver``, receivers are notified when an alert opens, changes cause or is resolved.
         """
         current = {(alert.resource, str(alert.kind), alert.version): alert for alert in alerts}
         with transaction(self.path, _SCHEMA) as db:
-            noted = (each for each in _alerts(db, "ORDER BY id") if each.kind in kinds)
-            last = {(each.resource, each.kind, each.version): each for each in noted}
+            records = (each for each in _alerts(db, "ORDER BY id") if each.kind in kinds)
+            last = {(each.resource, each.kind, each.version): each for each in records}
             for key, alert in current.items():
                 old = last.get(key)
                 if old is None or (old.ended is not None and old.ended + alert.pause <= now):
@@ -117,7 +117,7 @@ class AlertBook:
             db.execute("DELETE FROM told WHERE id NOT IN (SELECT id FROM alerts)")
 
     def tell(self, alert: Alert, now: int, *, deliver: bool) -> None:
-        """Records an alert that is over at once. One of the same version is not told again."""
+        """Records a one-time notice, at most once per resource, kind and version."""
         key = (alert.resource, alert.kind, alert.version)
         with transaction(self.path, _SCHEMA) as db:
             query = "SELECT 1 FROM alerts WHERE (resource, kind, version) = (?, ?, ?)"
@@ -131,7 +131,7 @@ class AlertBook:
             return int(db.execute("SELECT max(id) FROM alerts").fetchone()[0] or 0)
 
     def after(self, id: int, limit: int) -> list[Noted]:
-        """The alerts after one, oldest first, and at most ``limit``."""
+        """Returns up to ``limit`` alerts after the given id, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
             return _alerts(db, "WHERE id > ? ORDER BY id LIMIT ?", id, limit)
 
@@ -152,13 +152,13 @@ class AlertBook:
                 db.execute(query, (alert.ended is not None, alert.id))
 
     def silence(self, resource: str, silence: Silence) -> None:
-        """Delivers no alert of a resource for a time."""
+        """Stores a silence for a resource, replacing any previous silence."""
         with transaction(self.path, _SCHEMA) as db:
             row = (resource, silence.until, silence.reason, silence.actor)
             db.execute("INSERT OR REPLACE INTO silences VALUES (?, ?, ?, ?)", row)
 
     def silences(self, now: int) -> dict[str, Silence]:
-        """The resources that are silenced."""
+        """Returns the active silences by resource."""
         with transaction(self.path, _SCHEMA) as db:
             return _silenced(db, now)
 
@@ -170,15 +170,15 @@ class AlertBook:
             return _alerts(db, "ORDER BY id DESC"), _silenced(db, now)
 
 
-def _alerts(db: sqlite3.Connection, chosen: str, *values: int) -> list[Noted]:
-    return [Noted(*row) for row in db.execute(f"SELECT {_COLUMNS} FROM alerts {chosen}", values)]
+def _alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[Noted]:
+    return [Noted(*row) for row in db.execute(f"SELECT {_COLUMNS} FROM alerts {clause}", values)]
 
 
 def _note_cause(db: sqlite3.Connection, id: int, alert: Alert, known: str | None) -> bool:
-    """Notes the cause of an alert, which is in its words, not in its numbers.
+    """Records an alert's cause, which is its wording without the numbers.
 
-    Returns whether its receivers know another one, or believe that it is over. ``known`` is what
-    they know if that is not on record: None for nothing, "" for this cause.
+    Returns whether receivers last saw a different cause or a resolution. If nothing is stored yet,
+    ``known`` is what they are assumed to have seen: None for nothing, "" for this cause.
     """
     cause = " ".join(sorted(set(_WORD.findall(alert.text))))
     row = db.execute("SELECT known, is_over FROM told WHERE id = ?", (id,)).fetchone()
@@ -191,9 +191,9 @@ def _note_cause(db: sqlite3.Connection, id: int, alert: Alert, known: str | None
 def _end(
     db: sqlite3.Connection, kinds: Collection[str], silenced: Collection[str], now: int
 ) -> None:
-    """Lets the end of alerts be delivered whose beginning was.
+    """Schedules resolution messages for resolved alerts that receivers were notified of.
 
-    One that has returned before may only flicker, so its next end waits for the pause.
+    An alert that was reopened before may be flapping, so its resolution waits for the pause.
     """
     query = (
         "SELECT id, resource, kind FROM alerts JOIN told USING (id)"
@@ -208,10 +208,10 @@ def _end(
 def _insert(
     db: sqlite3.Connection, alert: Alert, since: int, *, ended: int | None, due: int | None
 ) -> int:
-    about = (alert.resource, alert.kind, alert.version, alert.text, alert.hint)
+    values = (alert.resource, alert.kind, alert.version, alert.text, alert.hint)
     fields = "resource, kind, version, text, hint, since, ended, due"
     query = f"INSERT INTO alerts ({fields}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
-    return int(db.execute(query, (*about, since, ended, due)).lastrowid or 0)
+    return int(db.execute(query, (*values, since, ended, due)).lastrowid or 0)
 
 
 def _silenced(db: sqlite3.Connection, now: int) -> dict[str, Silence]:

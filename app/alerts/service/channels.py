@@ -24,7 +24,7 @@ from tondo.app.alerts.results import AlertMessage
 SIGNATURE = "X-Tondo-Signature"
 _TIMEOUT_S = 10.0
 _BAD_CONTENT = (400, 413, 422)
-"""Statuses that blame the message. Retrying it would hold up the later ones for ever."""
+"""Status codes for an invalid message. Retrying it would block later messages forever."""
 _OPEN_FOR = timedelta(days=3650)
 """Alertmanager resolves an alert at its end time, which must not happen because Tondo is down."""
 _NOTICE_FOR = timedelta(hours=1)
@@ -44,7 +44,7 @@ class PartlyDelivered(DeliveryError):
 
 
 def parameters(url: SplitResult) -> Mapping[str, list[str]]:
-    """The query of an address. A plus sign stays one, as in ``oncall+ml@example.com``."""
+    """Parses a URL's query string, preserving plus signs as in ``oncall+ml@example.com``."""
     values = defaultdict[str, list[str]](list)
     for name, _, value in (part.partition("=") for part in url.query.split("&")):
         if value:
@@ -53,7 +53,7 @@ def parameters(url: SplitResult) -> Mapping[str, list[str]]:
 
 
 def to_webhook(url: SplitResult, alert: AlertMessage, secret_file: str = "") -> None:
-    """Posts the alert as it is, signed if there is a secret."""
+    """Posts the alert as JSON, signed if a secret is configured."""
     headers = {}
     if secret_file:
         secret = Path(secret_file).read_bytes().strip()
@@ -63,9 +63,9 @@ def to_webhook(url: SplitResult, alert: AlertMessage, secret_file: str = "") -> 
 
 def to_slack(url: SplitResult, alert: AlertMessage) -> None:
     """Posts to an incoming webhook."""
-    sign = ":white_check_mark: ended" if _is_resolved(alert) else ":rotating_light:"
+    prefix = ":white_check_mark: ended" if _is_resolved(alert) else ":rotating_light:"
     hint = f"\n{alert['hint']}" if alert["hint"] else ""
-    _post(url, {"text": escape(f"{sign} {alert['text']}{hint}", quote=False)})
+    _post(url, {"text": escape(f"{prefix} {alert['text']}{hint}", quote=False)})
 
 
 def to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
@@ -108,7 +108,7 @@ def _for_alertmanager(alert: AlertMessage) -> dict[str, Any]:
 
 
 def to_mailbox(url: SplitResult, alert: AlertMessage) -> None:
-    """Mails the people in ``?from=…&to=…``. A password is sent only over verified TLS."""
+    """Emails the alert using ``?from=…&to=…``. A password is sent only over verified TLS."""
     host, port, context = url.hostname or "", url.port or 0, ssl.create_default_context()
     if url.scheme == "smtps":
         server: SMTP = SMTP_SSL(host, port, timeout=_TIMEOUT_S, context=context)
@@ -133,10 +133,10 @@ def to_mailbox(url: SplitResult, alert: AlertMessage) -> None:
         raise error(f"the server refused {', '.join(refused)}")
 
 
-def _mail(people: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:
+def _mail(addresses: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:
     subject = f"{'Ended: ' if _is_resolved(alert) else ''}{alert['text']}"
     mail = EmailMessage()
-    mail["From"], mail["To"] = people["from"][0], ", ".join(people["to"])
+    mail["From"], mail["To"] = addresses["from"][0], ", ".join(addresses["to"])
     mail["Subject"] = " ".join(subject.split())[:200]
     mail["Date"] = format_datetime(datetime.now(UTC))
     mail["Message-ID"] = make_msgid(domain="tondo")
@@ -147,7 +147,7 @@ def _mail(people: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:
 
 
 def _is_resolved(alert: AlertMessage) -> bool:
-    """A notice has ended too, but it is news to its readers."""
+    """Returns whether an alert is resolved. A notice has an end time but counts as firing."""
     return bool(alert.get("ended")) and not alert.get("notice")
 
 
@@ -162,8 +162,8 @@ def _post(url: SplitResult, body: Any, headers: Mapping[str, str] | None = None)
         headers={"Content-Type": "application/json", **(headers or {})},
         timeout=_TIMEOUT_S,
         trust_env=not is_on_loopback(url.geturl()),  # a proxy cannot reach this machine's loopback
-        verify=ssl.create_default_context(),  # the system's authorities, as for mail
+        verify=ssl.create_default_context(),  # the system's CA certificates, as for mail
     ) as response:
         if not response.is_success:
             error = Rejected if response.status_code in _BAD_CONTENT else DeliveryError
-            raise error(f"it answered with status {response.status_code}")
+            raise error(f"responded with status {response.status_code}")

@@ -1,4 +1,4 @@
-"""The record of when alerts were last checked, and of the checks that have no result."""
+"""Tracks when the alert checks last ran, and which of them have no result."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from tondo.app.installation.jobs.files import write_whole
 from tondo.features.durations import MINUTE
 
 PATIENCE = 2 * MINUTE
-"""A check that fails for so long raises an alert."""
+"""A check that fails for this long raises an alert."""
 _FIRST_RESULT = 10 * MINUTE
-"""The same for a check that has not finished once, which takes a while after a start."""
+"""How long a check may take to produce its first result after startup."""
 _CHECKED: Mapping[str, str] = {
     "budget": "error budgets",
     "catalog": "the external catalog",
@@ -35,17 +35,17 @@ _CHECKED: Mapping[str, str] = {
     "stale": "freshness",
     "store": "the online store",
     "stream": "stream workers",
-    "training": "automatic trainings",
+    "training": "automatic training runs",
     "unserved": "deployments",
 }
-"""What each check is about. Other names are those of the control loop's chores."""
+"""The subject of each check. Any other name is a background task of the control loop."""
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """A check without a result for a resource, or for any if that is empty.
+    """A period in which a check has no result for ``resource`` (all resources if empty).
 
-    It began at ``since`` (UTC µs) and has ``lasted`` so many µs while the control loop ran.
+    ``since`` is its start (UTC µs). ``lasted`` counts only the µs in which the control loop ran.
     """
 
     check: str
@@ -56,40 +56,40 @@ class Gap:
 
     @property
     def subject(self) -> str:
-        """The address under which it is shown."""
+        """The resource address under which the gap is listed."""
         return self.resource or CHECKS
 
     @property
     def text(self) -> str:
-        """What is not known, and why."""
+        """A message that says which check failed and why."""
         if self.check not in _CHECKED:
             return f"the background task {self.check} failed: {self.why}"
         return f"could not check {_CHECKED[self.check]}: {self.why}"
 
     @property
     def hint(self) -> str:
-        """The command that shows more."""
+        """A hint with the command that shows the details."""
         kind, _, name = self.resource.partition("/")
         commands = {"FeatureService": f"features check {name}", "Monitor": f"monitor check {name}"}
         return f"Run: tondo {commands.get(kind, 'status')}"
 
     @property
     def is_overdue(self) -> bool:
-        """Whether it raises an alert."""
+        """Whether the gap has lasted long enough to raise an alert."""
         return self.lasted >= (_FIRST_RESULT if self.why == NOT_YET else PATIENCE)
 
 
 def read_checks(path: Path) -> tuple[int | None, list[Gap]]:
-    """When the control loop last checked for alerts (UTC µs), and what it could not find out."""
+    """Returns when the alert checks last ran (UTC µs), and their open gaps."""
     try:
         data = orjson.loads(path.read_bytes())
         return data["at"], [Gap(**each) for each in data["gaps"]]
-    except (FileNotFoundError, ValueError, KeyError, TypeError):  # cut short by a power failure
+    except (FileNotFoundError, ValueError, KeyError, TypeError):  # truncated by a power failure
         return None, []
 
 
 class CheckLedger:
-    """Keeps the gaps of all checks in a file, so that a restart neither forgets nor ends them."""
+    """Persists the gaps of all checks so that they survive a restart."""
 
     def __init__(self, path: Path, exists: Callable[[str], bool]) -> None:
         self._path, self._exists = path, exists
@@ -101,13 +101,15 @@ class CheckLedger:
         self._is_changed = False
 
     def update(self, check: str, unknowns: Iterable[Unknown], now: int) -> None:
-        """Records all that a check could not find out ``now``."""
+        """Records the resources for which a check currently has no result."""
         elapsed = max(now - self._updated.get(check, now), 0)
         self._updated[check] = now
         before, reasons = self._gaps.get(check, {}), {u.resource: u.why for u in unknowns if u.why}
         # Without any result, earlier gaps are neither closed nor confirmed.
-        kept = before if "" in reasons else {}
-        gaps = {address: gap for address, gap in kept.items() if address and self._exists(address)}
+        previous = before if "" in reasons else {}
+        gaps = {
+            address: gap for address, gap in previous.items() if address and self._exists(address)
+        }
         for address, why in reasons.items():
             old = before.get(address)
             if old is None or (old.why == NOT_YET != why and not old.is_overdue):
@@ -129,7 +131,7 @@ class CheckLedger:
             yield Alert(address, "check", "; ".join(gap.text for gap in gaps), gaps[0].hint)
 
     def save(self, checked_at: int | None = None) -> None:
-        """Writes the file if a gap opened or closed, or if all checks were run at a time."""
+        """Writes the file if a gap opened or closed, or if ``checked_at`` is passed."""
         if checked_at is None and not self._is_changed:
             return
         self._at = self._at if checked_at is None else checked_at

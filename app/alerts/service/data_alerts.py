@@ -37,7 +37,7 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
             yield failure_of(error, service.address)
             continue
         if failures > 1:  # one may have been interrupted by a restart
-            yield Unknown(service.address, "the daily check keeps ending without a result")
+            yield Unknown(service.address, "the daily check keeps exiting without a result")
         if last is not None and last["mismatches"]:
             text = f"{last['mismatches']:,} of {last['values']:,} served features were wrong"
             yield Alert(service.address, "skew", text, f"Run: tondo features check {service.name}")
@@ -48,7 +48,7 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
 def stale_alerts(platform: Platform) -> Iterator[Finding]:
     """An alert for each source that a deployed model reads, and whose events are overdue.
 
-    Tables that are loaded now and then have one only if their project has chosen an SLO.
+    Batch sources are checked only if the project sets a freshness SLO.
     """
     sources = _freshness_slos(platform)
     if not sources:
@@ -77,7 +77,7 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
 
 
 def _freshness_slos(platform: Platform) -> list[tuple[Source, int, str]]:
-    """Each watched source with the strictest freshness SLO (µs) on it, and the project of that."""
+    """Returns each monitored source, its strictest freshness SLO (µs), and that SLO's project."""
     with platform.catalog() as catalog:
         resources = catalog.resources("Deployment", "Project")
         services = services_of(catalog.resources("ModelFamily"))

@@ -47,7 +47,7 @@ class Delivery:
         self._next_cleanup = 0
 
     def start(self) -> None:
-        """Queues what has changed, and starts sending to each receiver that is not busy."""
+        """Queues the changed alerts, and starts sending to each idle receiver."""
         now, receivers = self._clock.now(), read_receivers(self._settings)
         self._update_receivers({receiver.key for receiver in receivers}, now)
         if changed := self._book.due(now):
@@ -82,7 +82,7 @@ class Delivery:
             self._keys = keys
 
     def _serve(self, receiver: Receiver) -> None:
-        """Sends a receiver all that is due, in order."""
+        """Sends a receiver its pending messages in order."""
         attempted: set[int] = set()
         while messages := [each for each in self._due(receiver) if each.id not in attempted]:
             for message in messages:
@@ -130,14 +130,14 @@ class Delivery:
             if current:
                 receiver.repeat(current)
         except Exception as error:
-            _log.warning("open alerts were not repeated: %s", describe_failure(receiver, error))
+            _log.warning("open alerts could not be resent: %s", describe_failure(receiver, error))
 
 
 def alert_data(alert: Noted) -> AlertMessage:
-    """An alert as a webhook receives it.
+    """Returns the webhook payload for an alert.
 
-    The ``id`` stays the same when it comes again with another text, or with the time it ``ended``.
-    A ``notice`` reports a single event, so it is sent once and has ended from the start.
+    The ``id`` stays the same across updates and the resolution. A ``notice`` reports a single
+    event, so it is sent once, with ``ended`` already set.
     """
     data: AlertMessage = {
         "id": _public_id(alert),
@@ -161,7 +161,7 @@ def _public_id(alert: Noted) -> str:
 def delivery_states(
     home: Home, alerts: Iterable[Noted], silenced: Mapping[str, Silence]
 ) -> dict[int, str]:
-    """How far each alert has been delivered, in words, by the alert's id."""
+    """Returns a description of each alert's delivery state, by alert id."""
     undelivered = defaultdict[str, list[Message]](list)
     for message in Outbox(home.outbox).undelivered():
         undelivered[message.data["id"]].append(message)
@@ -180,15 +180,15 @@ def _state(alert: Noted, undelivered: Sequence[Message], silence: Silence | None
     if silence is not None:
         why = f": {silence.reason}" if silence.reason else ""
         return f"silenced by {silence.actor} until {written(silence.until)}{why}"
-    return f"to be repeated: {problems}" if problems else "waiting"
+    return f"will retry: {problems}" if problems else "waiting"
 
 
 def send_test(clock: Clock, settings: Settings) -> None:
-    """Sends an alert and its end to all receivers. Raises Unavailable if one does not accept it."""
+    """Sends a test alert and its resolution to all receivers. Raises Unavailable on failure."""
     receivers = receivers_of(settings.alerts)
     if not receivers:
-        what = "Set alerts.webhook_url or alerts.receivers_file, then restart the platform."
-        raise Conflict("no receiver for alerts is configured", what)
+        hint = "Set alerts.webhook_url or alerts.receivers_file, then restart the platform."
+        raise Conflict("no alert receiver is configured", hint)
     now = clock.now()
     test: AlertMessage = {
         "id": f"0-{now}",
@@ -199,7 +199,9 @@ def send_test(clock: Clock, settings: Settings) -> None:
         "since": written(now),
     }
     ended: AlertMessage = {**test, "ended": written(now)}
-    # The end follows a failure too: some recipients may have the alert, or the reply was lost.
+    # Resolve even after a failure: some recipients may have the alert, or the reply was lost.
     results = [(problem_of(each, test), problem_of(each, ended)) for each in receivers]
     if problems := [first or second for first, second in results if first or second]:
-        raise Unavailable(f"not accepted by {'; '.join(problems)}", "Check the settings of alerts.")
+        raise Unavailable(
+            f"test alert not accepted by {'; '.join(problems)}", "Check the alert settings."
+        )

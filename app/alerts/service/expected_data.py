@@ -1,4 +1,4 @@
-"""Finds sources whose data are not as expected, by the sizes of their tables a day ago and now."""
+"""Checks source expectations by comparing table sizes with those of a day ago."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.features.offline.lake import Lake, Snapshot
 
 
 def expectation_alerts(platform: Platform) -> Iterator[Finding]:
-    """An alert for each source that breaks one of its rules."""
+    """Yields an alert for each source that violates its expectations."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
     sources = [(each, each.definition) for each in resources]
@@ -41,14 +41,14 @@ def _problems(lake: Lake, source: Source, now: int) -> Iterator[str]:
     snapshots = _snapshots(lake, source.table)
     if not isinstance(expect, Expect) or not snapshots:
         return
-    came, wrong = _new(snapshots, now), _new(_snapshots(lake, dead_letter_name(source)), now)
-    of = came if expect.keep else came + wrong
-    if wrong > expect.most * of:
-        yield f"{wrong:,} of {of:,} rows of the last day are not as expected"
+    new_rows, invalid = _new(snapshots, now), _new(_snapshots(lake, dead_letter_name(source)), now)
+    total = new_rows if expect.keep else new_rows + invalid
+    if invalid > expect.most * total:
+        yield f"{invalid:,} of {total:,} rows in the last day violated expectations"
     if expect.daily is not None and snapshots[0].at <= now - DAY:
-        least, most = expect.daily
-        if not least <= came <= most:
-            yield f"{came:,} rows arrived in the last day, not {least:,} to {most:,}"
+        low, high = expect.daily
+        if not low <= new_rows <= high:
+            yield f"{new_rows:,} rows arrived in the last day, expected {low:,} to {high:,}"
     last = _latest(snapshots)
     if expect.fresh is not None and now - last > expect.fresh:
         yield f"no row has arrived for more than {duration(expect.fresh)}"
@@ -59,13 +59,13 @@ def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
 
 
 def _new(snapshots: Sequence[Snapshot], now: int) -> int:
-    """How many rows arrived in the last day."""
+    """Returns the number of rows that arrived in the last day."""
     before = [snapshot.rows for snapshot in snapshots if snapshot.at <= now - DAY]
     return max(0, snapshots[-1].rows - (before[-1] if before else 0)) if snapshots else 0
 
 
 def _latest(snapshots: Sequence[Snapshot]) -> int:
-    """When rows came for the last time."""
+    """Returns when rows last arrived (UTC µs)."""
     for earlier, later in zip(reversed(snapshots[:-1]), reversed(snapshots[1:]), strict=True):
         if later.rows > earlier.rows:
             return later.at

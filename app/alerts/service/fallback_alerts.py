@@ -1,4 +1,4 @@
-"""Finds models whose fallback answers in their place, which availability counts as success."""
+"""Detects frequent use of fallbacks, which the availability SLO counts as successes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tondo.app.installation.compose import Platform
 from tondo.serving.models.fallback_counts import FallbackUse
 
 _ENOUGH = 10
-"""A model is judged each time that it has had at least so many requests."""
+"""A model is evaluated each time it has received at least this many requests."""
 _MOST_SHARE = 0.1
 _TIMEOUT_S = 10.0
 _log = logging.getLogger("tondo.control")
@@ -22,9 +22,9 @@ _log = logging.getLogger("tondo.control")
 
 @dataclass(slots=True)
 class _Answers:
-    """The answers for one model since it was last judged, and the problem that was found then.
+    """A model's response counts since its last evaluation, and the problem found then.
 
-    ``problem`` is empty if there was none, and None before the first judgement.
+    ``problem`` is empty if there was none, and None before the first evaluation.
     """
 
     total: int = 0
@@ -35,42 +35,42 @@ class _Answers:
     def judge(self) -> None:
         if self.total < _ENOUGH:
             return
-        text = f"the fallback gave {self.fallbacks:,} of the last {self.total:,} answers"
+        text = f"the fallback served {self.fallbacks:,} of the last {self.total:,} requests"
         is_frequent = self.fallbacks > _MOST_SHARE * self.total
         self.problem = f"{text} ({self.reason})" if is_frequent else ""
         self.total = self.fallbacks = 0
 
 
 class FallbackCheck:
-    """Raises an alert for each deployment whose fallback gives over a tenth of its answers."""
+    """Raises an alert for each deployment whose fallback serves over 10% of its requests."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._answers: dict[str, _Answers] = {}
 
     def __call__(self) -> Iterator[Finding]:
-        """Asks the replicas. A model without enough new requests keeps its last result."""
+        """Polls the replicas. A model without enough new requests keeps its last result."""
         with self._platform.catalog() as catalog:
             deployments = [each for each in catalog.resources("Deployment") if _has_fallback(each)]
         models = served_models(deployments)
         self._answers = {model: self._answers.get(model, _Answers()) for model in models}
         self._add(take_counts(self._platform) if models else ())
         for model, deployment in models.items():
-            answers, address = self._answers[model], deployment.address
-            answers.judge()
-            if answers.problem is None:
+            usage, address = self._answers[model], deployment.address
+            usage.judge()
+            if usage.problem is None:
                 yield Unknown(address)
-            elif answers.problem:
+            elif usage.problem:
                 hint = f"Run: tondo why {address}"
-                yield Alert(address, "fallback", answers.problem, hint, pause=PAUSES["fallback"])
+                yield Alert(address, "fallback", usage.problem, hint, pause=PAUSES["fallback"])
 
     def _add(self, replicas: Iterable[FallbackUse]) -> None:
         for counts in replicas:
             for model in counts.keys() & self._answers.keys():
-                answers, (own, fallbacks, reason) = self._answers[model], counts[model]
-                answers.total += own + fallbacks
-                answers.fallbacks += fallbacks
-                answers.reason = reason or answers.reason
+                usage, (primary, fallbacks, reason) = self._answers[model], counts[model]
+                usage.total += primary + fallbacks
+                usage.fallbacks += fallbacks
+                usage.reason = reason or usage.reason
 
 
 def take_counts(platform: Platform) -> list[FallbackUse]:
@@ -81,8 +81,8 @@ def take_counts(platform: Platform) -> list[FallbackUse]:
 
     try:
         return take_fallback_counts(platform.settings.serving.places, _TIMEOUT_S)
-    except Exception as error:  # replicas that do not answer have an alert of their own
-        _log.info("Serve does not answer: %s", type(error).__name__)
+    except Exception as error:  # unresponsive replicas raise a separate alert
+        _log.info("Ray Serve is not responding: %s", type(error).__name__)
         return []
 
 

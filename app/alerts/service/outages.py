@@ -1,4 +1,4 @@
-"""Looks whether the parts of a running platform work: the store, the predictors, the streams."""
+"""Health checks for platform components such as the online store, predictors and streams."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ from tondo.features.errors import FeatureError
 from tondo.serving.on_ray import unhealthy
 
 _SILENT = 5 * SECOND
-"""A stream worker that has not answered for so long has stopped."""
+"""A stream worker that has not responded for this long is considered down."""
 _STARTING = MINUTE
-"""The time in which a new worker may not answer yet."""
+"""How long a new worker may take to respond for the first time."""
 _OPENING = 3 * MINUTE
-"""The time after the platform's start in which its HTTP port may still be closed."""
+"""How long the HTTP port may stay closed after the platform starts."""
 _DOOR_S, _HEALTH = 5.0, "/-/healthz"
 _TIMING = Timing(shortest=0, longest=0, timeout=MINUTE)
 
 
 class Outages:
-    """Checks each part in a thread of its own, because what has stopped often does not answer.
+    """Checks each component in a separate thread, because a failed component often hangs.
 
-    ``tables`` are those that a catalog outside has, too.
+    ``tables`` are the tables published to an external catalog.
     """
 
     def __init__(self, platform: Platform, tables: PublishedTables | None) -> None:
         self.platform, self.tables = platform, tables
         self._started = platform.clock.now()
-        self._has_door = False
-        self._answered: set[str] = set()
+        self._proxy_was_up = False
+        self._responsive: set[str] = set()
         self._silent_since: dict[str, int] = {}
         self._workers: tuple[str, list[str]] | None = None
         parts: Mapping[str, Callable[[], Any]] = {
@@ -66,41 +66,41 @@ class Outages:
         return Stopped(**results)
 
     def _catalog(self) -> str | Unknown:
-        """Why the company's catalog is out of date."""
+        """Returns why the external catalog is out of date, or "" if it is current."""
         if self.tables is None:
             return ""
         return self.tables.problem() if self.tables.has_run else Unknown(why=NOT_YET)
 
     def _door(self) -> str | Unknown:
-        """Why clients get no answer at the port for all requests."""
+        """Returns why the HTTP proxy is not responding, or "" if it is healthy."""
         cluster = self.platform.cluster()
         if cluster is None:
             return Unknown(why=NOT_YET)
         if not cluster.http:
             return ""
-        place = urlsplit(cluster.http)
-        connection = HTTPConnection(place.hostname or "", place.port, timeout=_DOOR_S)
+        url = urlsplit(cluster.http)
+        connection = HTTPConnection(url.hostname or "", url.port, timeout=_DOOR_S)
         try:
             connection.request("GET", _HEALTH)
             connection.getresponse().read()
-            self._has_door = True
+            self._proxy_was_up = True
         except (OSError, HTTPException) as error:
             started = int(cluster.started_at * SECOND) or self._started
-            if not self._has_door and self.platform.clock.now() - started < _OPENING:
+            if not self._proxy_was_up and self.platform.clock.now() - started < _OPENING:
                 return Unknown(why=NOT_YET)
-            return f"{cluster.http} does not answer: {error or type(error).__name__}"
+            return f"{cluster.http} is not responding: {error or type(error).__name__}"
         finally:
             connection.close()
         return ""
 
     def _disk(self) -> str:
-        """How little room the platform has left on its disk."""
+        """Returns a warning if disk space is low, or "" otherwise."""
         root = self.platform.home.root
         is_low = shutil.disk_usage(root).free < LEAST_FREE
         return f"less than {LEAST_FREE / 2**30:g} GiB are free in {root}" if is_low else ""
 
     def _store(self) -> str:
-        """Why the online store does not answer. An embedded one is a file on this disk."""
+        """Returns the online store's error, if any. An embedded store needs no check."""
         if self.platform.settings.online.store == "embedded":
             return ""
         try:
@@ -110,27 +110,29 @@ class Outages:
         return ""
 
     def _streams(self) -> Mapping[str, str | Unknown]:
-        """Why streams stand still, by the name of the stream."""
+        """Returns the problem with each stalled stream, by stream name."""
         names, running = self._desired_workers(), frozenset(running_workers())
         health, now = worker_health(running.intersection(names)), self.platform.clock.now()
-        # A worker that was stopped, as for a move to another node, starts anew.
-        self._answered = (self._answered & running) | health.keys()
+        # A worker that was stopped, for example to move to another node, counts as new again.
+        self._responsive = (self._responsive & running) | health.keys()
         self._silent_since = {n: self._silent_since.get(n, now) for n in names if n not in health}
         problems = {
             name: problem
-            for name, each in health.items()
-            if (problem := f"{each.get('topic', {}).get('alert', '')} {each['failing']}".strip())
+            for name, status in health.items()
+            if (
+                problem := f"{status.get('topic', {}).get('alert', '')} {status['failing']}".strip()
+            )
         }
         streams: dict[str, str | Unknown] = {
             name.split(":")[2]: Unknown()
-            for name, each in health.items()
-            if each.get("is_starting")
+            for name, status in health.items()
+            if status.get("is_starting")
         }
         for name, since in self._silent_since.items():
-            if now - since <= (_SILENT if name in self._answered else _STARTING):
+            if now - since <= (_SILENT if name in self._responsive else _STARTING):
                 streams[name.split(":")[2]] = Unknown(why=NOT_YET)
             else:
-                problems[name] = "does not answer" if name in running else "is not running"
+                problems[name] = "is not responding" if name in running else "is not running"
         for name, why in sorted(problems.items()):
             streams[name.split(":")[2]] = f"{name}: {why.splitlines()[0]}"
         return streams

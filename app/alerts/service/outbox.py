@@ -1,4 +1,4 @@
-"""The messages about alerts that each receiver has had, and those that it still has to get."""
+"""Stores the sent and pending alert messages for each receiver."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _COLUMNS = "id, receiver, data, due, tries, problem"
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """One state of an alert, for the receiver with this key.
+    """An alert update addressed to one receiver.
 
     ``due`` is the time of the next attempt in UTC µs, or None if there will be none. ``problem`` is
     why the last attempt failed.
@@ -44,12 +44,12 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Outbox:
-    """A queue for each receiver, so that one that is down delays no other."""
+    """One queue per receiver, so that an unavailable receiver does not delay the others."""
 
     path: Path
 
     def set_receivers(self, keys: Collection[str], *, keep_others: bool = False) -> None:
-        """Sets who gets messages from now on, and drops the messages of all others."""
+        """Sets the current receivers, and drops the messages for removed receivers."""
         with transaction(self.path, _SCHEMA) as db:
             if not keep_others:
                 db.execute("DELETE FROM receivers")
@@ -95,14 +95,14 @@ class Outbox:
             )
 
     def undelivered(self) -> list[Message]:
-        """The messages that are waiting, or were rejected for good."""
+        """Returns the messages that are pending or were permanently rejected."""
         if not self.path.exists():
             return []
         with transaction(self.path, _SCHEMA) as db:
             return _select(db, "due IS NOT NULL OR problem != '' ORDER BY id")
 
     def keep_only(self, alert_ids: Collection[str]) -> None:
-        """Drops the messages about all other alerts."""
+        """Deletes the messages for all alerts that are not in ``alert_ids``."""
         with transaction(self.path, _SCHEMA) as db:
             stored = {id for (id,) in db.execute("SELECT DISTINCT alert FROM messages")}
             expired = ([id] for id in stored.difference(alert_ids))

@@ -1,4 +1,4 @@
-"""Reads the receivers of alerts from the settings and from their file."""
+"""Loads the alert receivers from the settings and the receivers file."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Receiver:
 
 
 def read_receivers(settings: AlertSettings) -> list[Receiver]:
-    """All receivers. One with a bad address fails each delivery, and leaves the others working."""
+    """Returns all receivers. An invalid address fails only that receiver's deliveries."""
     receivers = []
     if settings.webhook_url:
         receiver = _receiver(settings.webhook_url, "alerts.webhook_url", settings)
@@ -74,7 +74,7 @@ def problem_of(receiver: Receiver, alert: AlertMessage) -> str:
 
 
 def describe_failure(receiver: Receiver, error: Exception) -> str:
-    """A failed delivery in one line."""
+    """Returns a one-line description of a failed delivery."""
     return f"{receiver.name}: {' '.join(str(error).split()) or type(error).__name__}"
 
 
@@ -101,10 +101,10 @@ def _receiver(address: str, origin: str, settings: AlertSettings) -> Receiver:
     try:
         kind, url = _parse(address)
     except ValueError:
-        return _invalid(key, f"{origin} is not the address of an alert receiver")
+        return _invalid(key, f"{origin} is not a valid alert receiver URL")
     if missing := [n for n in _REQUIRED.get(kind, ()) if n not in channels.parameters(url)]:
         needed = "&".join(f"{name}=…" for name in missing)
-        return _invalid(key, f"{origin} needs {needed} after a question mark")
+        return _invalid(key, f"{origin} needs {needed} in its query string")
     name = f"{kind or url.scheme} {url.hostname}"
     if not kind:
         secret_file = settings.webhook_secret_file

@@ -23,7 +23,7 @@ class ServiceCheck:
         self._down_since: dict[Service, int] = {}
 
     def __call__(self) -> str | Unknown:
-        """The result now; ``Unknown`` while a service may still be starting."""
+        """Describes the services that are down. Returns ``Unknown`` while one may be starting."""
         now, started = self._platform.clock.now(), started_services(self._platform.home)
         running = self._running() if started else ()
         self._down_since = {

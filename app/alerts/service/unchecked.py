@@ -1,4 +1,4 @@
-"""Says what the alerts do not cover right now, so that "no alert" is not taken for "no problem"."""
+"""Reports gaps in alert coverage, so that "no alert" is not mistaken for "no problem"."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from tondo.features.durations import MINUTE
 
 CLUSTER = "Platform/cluster"
 LATELY = MINUTE
-"""The control loop checks for alerts three times in this time."""
+"""Checks older than this are overdue. The control loop runs them three times per interval."""
 _FOR_TEAMS = {
     CHECKS: "some checks have no result, so alerts may be missing",
-    FRONT_DOOR: "the HTTP port does not answer",
-    ONLINE_STORE: "the online store does not answer, so predictions lack features",
-    PREDICTORS: "a replica has ended or does not answer",
+    FRONT_DOOR: "the HTTP port is not responding",
+    ONLINE_STORE: "the online store is not responding, so predictions lack features",
+    PREDICTORS: "a replica has exited or is not responding",
     SERVICES: "the GenAI Gateway or the MLflow server is down",
 }
-"""What teams see of the problems that affect them all. The details may be of other projects."""
+"""Generic messages for platform-wide problems, whose details may mention other projects."""
 _STATUS = "Run: tondo status"
 
 
 @dataclass(frozen=True, slots=True)
 class Unchecked:
-    """Something that is not being checked at a resource, since a time (UTC µs) if that is known."""
+    """A gap in a resource's alert coverage, with its start time (UTC µs) if known."""
 
     resource: str
     text: str
@@ -38,7 +38,7 @@ class Unchecked:
 
 
 def unchecked(platform: Platform) -> list[Unchecked]:
-    """What is not being checked, except for failing checks that have an alert of their own."""
+    """Returns the gaps in alert coverage, except those that have already raised an alert."""
     at, gaps = read_checks(platform.home.alert_checks)
     if platform.cluster() is None:
         return [Unchecked(CLUSTER, "is not running", "Run: tondo up", None, is_public=True)]
@@ -50,22 +50,22 @@ def unchecked(platform: Platform) -> list[Unchecked]:
 
 
 def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[ListedAlert]:
-    """The same as rows of the list of alerts, one for each resource. They are never delivered."""
+    """Returns coverage gaps as alert list rows, one per resource. They are never delivered."""
     rows: dict[str, ListedAlert] = {}
-    for each in unchecked(platform):
-        is_shown = each.is_public or may_see(each.resource)
-        if not is_shown and each.resource != CHECKS:
+    for gap in unchecked(platform):
+        is_visible = gap.is_public or may_see(gap.resource)
+        if not is_visible and gap.resource != CHECKS:
             continue
-        if each.resource in rows:
-            rows[each.resource]["text"] += f"; {each.text}" if is_shown else ""
+        if gap.resource in rows:
+            rows[gap.resource]["text"] += f"; {gap.text}" if is_visible else ""
             continue
-        rows[each.resource] = {
-            "id": f"unchecked-{each.resource}",
-            "resource": each.resource,
+        rows[gap.resource] = {
+            "id": f"unchecked-{gap.resource}",
+            "resource": gap.resource,
             "kind": "unchecked",
-            "text": each.text if is_shown else _FOR_TEAMS[CHECKS],
-            "hint": each.hint,
-            "since": None if each.since is None else written(each.since),
+            "text": gap.text if is_visible else _FOR_TEAMS[CHECKS],
+            "hint": gap.hint,
+            "since": None if gap.since is None else written(gap.since),
             "ended": None,
             "delivery": "not delivered",
         }
@@ -73,7 +73,7 @@ def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[L
 
 
 def outage_rows(alerts: Iterable[ListedAlert], may_see: Callable[[str], bool]) -> list[ListedAlert]:
-    """The open alerts on the platform itself, in general words, if they are hidden otherwise."""
+    """Returns generic versions of the open platform alerts that the caller cannot view."""
     return [
         {**row, "text": _FOR_TEAMS[row["resource"]], "hint": _STATUS, "delivery": "to operators"}
         for row in alerts

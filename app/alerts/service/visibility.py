@@ -13,7 +13,7 @@ from tondo.app.operations.project_lookup import homes_in
 
 
 def visible_alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
-    """The alerts that a caller may see, after a row for each thing that is not being checked."""
+    """Returns the alerts that a caller can view, preceded by any gaps in alert coverage."""
     home, recorded = homes_in(platform), list_alerts(platform.home, platform.clock)
 
     def may_see(address: str) -> bool:

@@ -32,29 +32,29 @@ def predict(
 ) -> None:
     """Send one request to the prediction service."""
     if example == bool(body):
-        raise Usage("there is no request to send", "Add --example, or --json with your own.")
+        raise Usage("expected exactly one request", "Pass either --example or --json.")
     installation = here()
     if example:
-        shown = installation.example(model)
-        for line in (shown["predict"], *shown.get("remarks", ())):
+        sample = installation.example(model)
+        for line in (sample["predict"], *sample.get("remarks", ())):
             note(line)
-        request = shown["request"]
+        request = sample["request"]
     else:
         request = _parsed(body)
-    answer = installation.ask_model(model, request, explain=explain)
-    show_one(answer, output, lambda: as_json(answer))
+    response = installation.ask_model(model, request, explain=explain)
+    show_one(response, output, lambda: as_json(response))
 
 
 def explain(
     request_id: Annotated[
-        str, typer.Argument(help="The request_id of an answer; add /1 for its second row.")
+        str, typer.Argument(help="The request_id of a prediction; add /1 for its second row.")
     ],
     part: Annotated[
-        str, typer.Option("--of", help="A class, target or quantile of the answer.")
+        str, typer.Option("--of", help="The class, target or quantile to explain.")
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Explain a served prediction by its features.
+    """Show how each feature contributed to a served prediction.
 
     The contributions of all features and the base add up to the score.
     """
@@ -64,7 +64,7 @@ def explain(
 
 
 def _explained(explanation: PredictionExplanation) -> str:
-    """The score, then a line for each feature, the most important first."""
+    """Formats the score and one line per feature, most important first."""
     name = f"{explanation['answer']} {explanation['part']}".strip()
     unit = f" ({explanation['unit']} {explanation['total']:+.4f})" if explanation["unit"] else ""
     rows = [[f"{explanation['base']:+.4f}", "base", ""]]
@@ -94,5 +94,5 @@ def _parsed(text: str) -> Any:
         return orjson.loads(text)
     except orjson.JSONDecodeError as error:
         raise Usage(
-            f"--json is not JSON: {error}", 'Write \'{"entities": {"carrier": "UA"}}\'.'
+            f"--json is not valid JSON: {error}", 'Example: \'{"entities": {"carrier": "UA"}}\'.'
         ) from None

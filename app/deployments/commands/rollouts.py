@@ -1,4 +1,4 @@
-"""``tondo rollout``: how a new version takes over."""
+"""``tondo rollout``: shows and controls rollouts."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from tondo.app.terminal.output import Output, OutputOption, aligned, brief, say,
 if TYPE_CHECKING:
     from tondo.app.deployments.results import RolloutStage, RolloutStatus
 
-app = typer.Typer(help="Watch and control how new versions take over.", no_args_is_help=True)
+app = typer.Typer(help="Watch and control the rollout of new versions.", no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")]
-Reason = Annotated[str, typer.Option(help="The reason, for the record.")]
+Reason = Annotated[str, typer.Option(help="The reason, for the audit log.")]
 _Order = Literal["pause", "resume", "promote", "abort"]
 
 
@@ -29,16 +29,16 @@ def status(name: Name, output: OutputOption = Output.table) -> None:
 
 
 def _ordering(order: _Order) -> Callable[..., None]:
-    def give(name: Name, reason: Reason = "") -> None:
+    def command(name: Name, reason: Reason = "") -> None:
         with usage():
-            done = here().rollout(name, order, reason=reason)
-        say(f"{done['phase']}: {done['message']}")
+            result = here().rollout(name, order, reason=reason)
+        say(f"{result['phase']}: {result['message']}")
 
-    return give
+    return command
 
 
 _ORDERS: dict[_Order, str] = {
-    "pause": "Keep the share of the new version as it is.",
+    "pause": "Pause the rollout at its current traffic split.",
     "resume": "Continue a paused rollout, or retry one that was rolled back.",
     "promote": "Give the new version all traffic now, or start despite a spent error budget.",
     "abort": "Roll the new version back.",
@@ -49,10 +49,10 @@ for order, meaning in _ORDERS.items():
 
 @app.command()
 def undo(name: Name, reason: Reason = "") -> None:
-    """Return to the previous version, and move its alias or number back."""
+    """Return to the previous version, restoring the alias or pinned version number."""
     with usage():
-        done = here().rollout(name, "undo", reason=reason)
-    say(f"{name} goes back from version {done['from']} to version {done['to']}")
+        result = here().rollout(name, "undo", reason=reason)
+    say(f"{name} is reverting from version {result['from']} to version {result['to']}")
 
 
 @app.command()
@@ -61,10 +61,10 @@ def check(name: Name, output: OutputOption = Output.table) -> None:
 
     A new version that is clearly worse is rolled back.
     """
-    found = here().check_rollout(name)
-    known = f"{found['new']:,} answers of the new version and {found['current']:,} of the current"
-    text = found["worse"] or found["lacks"] or f"{known} one have a known outcome"
-    show_one(found, output, lambda: text)
+    result = here().check_rollout(name)
+    counts = f"{result['new']:,} predictions by the new version and {result['current']:,}"
+    text = result["worse"] or result["lacks"] or f"{counts} by the current one have a known outcome"
+    show_one(result, output, lambda: text)
 
 
 def _text(data: RolloutStatus) -> str:

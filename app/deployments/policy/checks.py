@@ -15,44 +15,43 @@ from tondo.serving.arms.split import CANARY, SHADOW
 
 
 def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
-    """Raises DefinitionError for a fallback that cannot answer in place of its model.
+    """Raises DefinitionError for a fallback that cannot substitute for its model.
 
-    That is one that is not deployed, needs more request fields, or has answers of another shape.
+    A fallback must be deployed, need no extra request fields, and have the same output type.
     """
     deployed = deployed_models(resources)
     families = {r.name: r.spec for r in resources if r.kind == "ModelFamily"}
     services = services_of(resources)
-    answers = {name: family.get("answer", "") for name, family in families.items()}
+    outputs = {name: family.get("answer", "") for name, family in families.items()}
     for model, (resource, spec) in deployed.items():
-        stand_in = spec.fallback.model
-        kind = answers.get(spec.family, "")
+        fallback = spec.fallback.model
+        kind = outputs.get(spec.family, "")
         if kind and spec.fallback.constant is not None:
             raise DefinitionError(
-                f"{resource.address} falls back on a constant, "
-                f"but {spec.family} answers with {kind}",
-                "Name a model with such answers instead.",
+                f"{resource.address} falls back to a constant, but {spec.family} returns {kind}",
+                "Use a fallback model with the same output type instead.",
             )
-        if not stand_in:
+        if not fallback:
             continue
-        what = f"{resource.address} falls back on {stand_in!r}"
-        if stand_in == model:
-            raise DefinitionError(f"{what}, which is itself", "Name another model, or a constant.")
-        if stand_in not in deployed:
-            hint = did_you_mean(stand_in, [name for name in deployed if name != model], "models")
-            raise DefinitionError(f"{what}, which no deployment serves", hint)
-        instead = deployed[stand_in][1]
-        other = "embedding" if instead.part else answers.get(instead.family, "")
+        prefix = f"{resource.address} falls back to {fallback!r}"
+        if fallback == model:
+            raise DefinitionError(f"{prefix}, which is itself", "Use another model or a constant.")
+        if fallback not in deployed:
+            hint = did_you_mean(fallback, [name for name in deployed if name != model], "models")
+            raise DefinitionError(f"{prefix}, which no deployment serves", hint)
+        fallback_spec = deployed[fallback][1]
+        other = "embedding" if fallback_spec.part else outputs.get(fallback_spec.family, "")
         if other != kind:
             raise DefinitionError(
-                f"{what}, which answers with {other or 'one number'}, not {kind or 'one number'}",
-                "Choose a fallback with the same kind of answer.",
+                f"{prefix}, which returns {other or 'one number'}, not {kind or 'one number'}",
+                "Choose a fallback with the same output type.",
             )
         fields = request_fields(services, library, spec)
-        needed = request_fields(services, library, instead)
-        more = sorted(name for name, kind in needed.items() if fields.get(name) != kind)
-        if more and fields:
+        needed = request_fields(services, library, fallback_spec)
+        extra = sorted(name for name, kind in needed.items() if fields.get(name) != kind)
+        if extra and fields:
             raise DefinitionError(
-                f"{what}, which needs request fields that {model!r} does not: {', '.join(more)}",
+                f"{prefix}, which needs request fields that {model!r} does not: {', '.join(extra)}",
                 "Choose a fallback that needs only the fields and keys of its model.",
             )
 
@@ -62,7 +61,7 @@ STRICT_TIER = 1
 
 
 def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
-    """Raises DefinitionError for a rollout by unknown fields, or without a mandatory stage."""
+    """Raises DefinitionError if a rollout splits on unknown fields or lacks a required stage."""
     strict, services = _strict(resources), services_of(resources)
     for resource in resources:
         if resource.kind != "Deployment":
@@ -76,16 +75,16 @@ def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
         arms = {stage.arm for stage in stages(spec.rollout)}
         if resource.project in strict and arms != {SHADOW, CANARY}:
             raise DefinitionError(
-                f"{resource.address} is of tier {STRICT_TIER}, but its rollout has no "
+                f"{resource.address} is in tier {STRICT_TIER}, but its rollout has no "
                 f"{'shadow' if SHADOW not in arms else 'step below 100%'}",
                 "Set rollout.shadow and rollout.steps.",
             )
 
 
 def check_experiments(resources: Sequence[Resource], library: Library) -> None:
-    """Raises DefinitionError for an experiment by unknown fields, or on requests without a key.
+    """Raises DefinitionError if an experiment splits on unknown fields or has no key.
 
-    It would give the same customer another version with each request.
+    Without a key, the same customer could get a different version on each request.
     """
     services, deployed = services_of(resources), deployed_models(resources)
     for resource in resources:
@@ -98,36 +97,36 @@ def check_experiments(resources: Sequence[Resource], library: Library) -> None:
         if not by and not plan.key_columns:
             raise DefinitionError(
                 f"{resource.address}: requests for {resource.spec['model']} have no key",
-                "Set by to the request fields that identify a customer.",
+                "Set 'by' to the request fields that identify a customer.",
             )
         _check_units(resource, "by", by, {**plan.key_columns, **plan.request_columns})
 
 
 def unstaged(resources: Sequence[Resource], touched: Collection[str]) -> Iterator[str]:
-    """Warnings for ``touched`` deployments of the first tier that have no rollout."""
+    """Yields a warning for each ``touched`` tier 1 deployment without a rollout."""
     strict = _strict(resources)
     for resource in resources:
         if resource.kind != "Deployment" or not {resource.address} & set(touched):
             continue
         if resource.project in strict and not resource.spec.get("rollout"):
             yield (
-                f"{resource.address} is of tier {STRICT_TIER} without a rollout: "
-                "a new version answers all requests at once"
+                f"{resource.address} is in tier {STRICT_TIER} without a rollout: "
+                "a new version gets all traffic immediately"
             )
 
 
 def _strict(resources: Sequence[Resource]) -> set[str]:
-    """The projects of the first tier."""
+    """Returns the names of the tier 1 projects."""
     projects = (r for r in resources if r.kind == "Project")
     return {r.name for r in projects if ProjectSpec.model_validate(r.spec).tier == STRICT_TIER}
 
 
 def _check_units(
-    resource: Resource, field: str, by: Sequence[str], known: Mapping[str, str]
+    resource: Resource, field: str, by: Sequence[str], fields: Mapping[str, str]
 ) -> None:
     for name in by:
-        if known and name not in known:
+        if fields and name not in fields:
             raise DefinitionError(
                 f"{resource.address}: requests have no field {name!r} ({field})",
-                did_you_mean(name, known, "fields"),
+                did_you_mean(name, fields, "fields"),
             )

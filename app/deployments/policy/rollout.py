@@ -1,10 +1,9 @@
-"""The stages of a rollout, and when each of them ends: pure functions.
+"""Pure functions that define the stages of a rollout and decide when each ends.
 
-A new version is taken back if it certainly does worse than the current one. The evidence is looked
-at every few seconds, so a usual test would sooner or later raise a false alarm. The one used here
-does not, however often it is repeated: it is a likelihood ratio between higher rates and the
-highest allowed one, whose chance of ever exceeding ``1 / ALPHA`` is at most ``ALPHA`` (Ville's
-inequality).
+A new version is rolled back if it is significantly worse than the current one. The evidence is
+checked every few seconds, so a fixed-sample test would eventually raise a false alarm. This module
+uses a sequential test: the likelihood ratio between higher rates and the highest allowed rate,
+whose probability of ever exceeding ``1 / ALPHA`` is at most ``ALPHA`` (Ville's inequality).
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ _HALVINGS = 10
 _LEAST = 1e-6
 _PLACES = np.linspace(0.005, 0.995, 100)
 _ENOUGH, _TYPICAL = 100, 1_000
-"""How many outcomes a comparison needs at least, and how many there usually are."""
+"""The minimum and the typical number of outcomes in a comparison."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """One stage: the arm that the new version is, its share in percent, and the time (µs)."""
+    """A rollout stage: the new version's arm, its traffic percentage, and the duration (µs)."""
 
     number: int
     arm: str
@@ -46,27 +45,27 @@ class Stage:
         return self.arm.capitalize()
 
     def text(self, version: int) -> str:
-        """What happens to the new version in this stage."""
+        """Describes the traffic that the new version gets in this stage."""
         if self.arm == SHADOW:
-            return f"version {version} scores live requests, and answers none"
-        return f"version {version} answers {self.percent:g}% of requests"
+            return f"version {version} scores live requests in shadow mode"
+        return f"version {version} serves {self.percent:g}% of requests"
 
 
 def stages(spec: RolloutSpec) -> tuple[Stage, ...]:
-    """The stages before the new version answers everything."""
-    first = [(SHADOW, 0.0, spec.shadow)] if spec.shadow else []
+    """Returns the stages before the new version gets all traffic."""
+    shadow = [(SHADOW, 0.0, spec.shadow)] if spec.shadow else []
     steps = [(CANARY, percent, spec.every) for percent in spec.steps if percent < 100]
-    return tuple(Stage(number, *each) for number, each in enumerate([*first, *steps]))
+    return tuple(Stage(number, *each) for number, each in enumerate([*shadow, *steps]))
 
 
 def stage_at(spec: RolloutSpec | None, number: int) -> Stage | None:
-    """The stage of that number, or the last one if there are fewer by now; None without stages."""
-    known = () if spec is None else stages(spec)
-    return known[min(number, len(known) - 1)] if known else None
+    """Returns a stage by number, clamped to the last stage, or None if there are no stages."""
+    all_stages = () if spec is None else stages(spec)
+    return all_stages[min(number, len(all_stages) - 1)] if all_stages else None
 
 
 def split_of(spec: RolloutSpec, stage: Stage, model: str, salt: str, late_us: int) -> Split:
-    """How the replicas divide requests in a stage."""
+    """Returns the traffic split for a stage."""
     shares = {stage.arm: stage.percent / 100} if stage.percent else {}
     return Split(model, salt, str(stage.number), shares, stage.arm == SHADOW, spec.by, late_us)
 
@@ -81,7 +80,7 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Next:
-    """Go on to the next stage."""
+    """Continue to the next stage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,26 +97,26 @@ Decision = Wait | Next | Stop
 def decide(
     spec: RolloutSpec, stage: Stage, evidence: Mapping[str, Tally], since: int, now: int
 ) -> Decision:
-    """Whether a stage that began at ``since`` (UTC µs) goes on, ends well or ends badly."""
+    """Decides whether a stage that started at ``since`` (UTC µs) continues, passes or fails."""
     new, current = evidence.get(stage.arm, Tally()), evidence.get(CURRENT, Tally())
-    worse = breach(new, current, spec.abort_if)
-    if worse:
-        return Stop(worse)
-    left = since + stage.length - now
-    if left > 0:
+    violation = breach(new, current, spec.abort_if)
+    if violation:
+        return Stop(violation)
+    remaining = since + stage.length - now
+    if remaining > 0:
         return Wait(f"{_roughly(new.requests)} requests so far")
     if new.requests < spec.min_requests:
-        few = f"only {_roughly(new.requests)} requests, of {spec.min_requests:,} needed"
-        return Wait(few, unsure=True)
-    moved = stage.arm == SHADOW and scores_moved(new.scores, current.scores, spec.abort_if.scores)
-    if moved:
+        message = f"only {_roughly(new.requests)} requests, of {spec.min_requests:,} needed"
+        return Wait(message, unsure=True)
+    shift = stage.arm == SHADOW and scores_moved(new.scores, current.scores, spec.abort_if.scores)
+    if shift:
         hint = "If that is intended, raise rollout.abort_if.scores first."
-        return Stop(moved, hint)
+        return Stop(shift, hint)
     return Next()
 
 
 def _roughly(count: int) -> str:
-    """The count in two digits at most, so that the status does not change with every request."""
+    """Formats a rounded count, so that the status does not change with every request."""
     if count <= 10:
         return str(count)
     unit = 10 ** (len(str(count - 1)) - 1)
@@ -125,18 +124,18 @@ def _roughly(count: int) -> str:
 
 
 def breach(new: Tally, current: Tally, limits: AbortSpec) -> str:
-    """Which limit the new version certainly exceeds, and why; empty if none."""
+    """Describes the limit that the new version significantly exceeds, or returns ""."""
     guards = {
         "errors": (new.failed, current.failed, "failed"),
         "degraded": (new.degraded, current.degraded, "had incomplete features"),
         "late": (new.late, current.late, "were late"),
     }
-    for name, (count, usual, what) in guards.items():
+    for name, (count, baseline, outcome) in guards.items():
         allowed = getattr(limits, name)
-        if is_higher(count, new.requests, highest(usual, current.requests) + allowed):
+        if is_higher(count, new.requests, highest(baseline, current.requests) + allowed):
             reason = f": {new.reason}" if name == "errors" and new.reason else ""
             return (
-                f"{count:,} of its {new.requests:,} requests {what}, and {usual:,} of "
+                f"{count:,} of its {new.requests:,} requests {outcome}, and {baseline:,} of "
                 f"{current.requests:,} to the current version ({name}: {allowed:g}){reason}"
             )
     return ""
@@ -168,18 +167,18 @@ def is_higher(count: int, total: int, rate: float) -> bool:
 
 
 def errors_are_larger(new: Floats, current: Floats, allowed: float, *, is_paired: bool) -> bool:
-    """Whether the mean error of a version is certainly larger by more than the share ``allowed``.
+    """Returns whether the mean error grew by significantly more than the fraction ``allowed``.
 
     ``is_paired`` if both have errors for the same requests, in the same order.
     """
-    usual = current * (1 + allowed)
+    limit = current * (1 + allowed)
     if is_paired:
-        return lowest_mean(new - usual) > 0
-    return lowest_mean(new) + lowest_mean(-usual) > 0
+        return lowest_mean(new - limit) > 0
+    return lowest_mean(new) + lowest_mean(-limit) > 0
 
 
 def lowest_mean(values: Floats) -> float:
-    """The lowest plausible mean of a sample, however often it is looked at while it grows.
+    """Returns a lower bound on the mean that stays valid as the sample grows.
 
     This is the lower end of an asymptotic confidence sequence (Waudby-Smith and others), which is
     narrowest after about ``_TYPICAL`` values.
@@ -194,18 +193,18 @@ def lowest_mean(values: Floats) -> float:
 
 
 def scores_moved(new: Sequence[float], current: Sequence[float], allowed: float) -> str:
-    """Whether two versions score the same requests too differently, and how much; empty if not.
+    """Describes the score shift between two versions if it exceeds ``allowed``, or returns "".
 
-    The measure is the Wasserstein distance in standard deviations of the current scores. Unlike one
-    of bins, it is small if a model gives 0.181 where another gave 0.180.
+    The shift is the Wasserstein distance in standard deviations of the current scores. Unlike a
+    binned distance, it is small if one model predicts 0.181 where the other predicts 0.180.
     """
     spread = float(np.std(current)) if len(current) else 0.0
     if not len(new) or spread < _LEAST:
         return ""  # a single kind of request, or a constant, says nothing about others
-    moved = np.abs(np.quantile(new, _PLACES) - np.quantile(current, _PLACES)).mean()
-    if moved / spread <= allowed:
+    shift = np.abs(np.quantile(new, _PLACES) - np.quantile(current, _PLACES)).mean()
+    if shift / spread <= allowed:
         return ""
     return (
-        f"its scores for the same requests are {moved / spread:.1f} standard deviations from the "
+        f"its scores for the same requests are {shift / spread:.1f} standard deviations from the "
         f"current ones (scores: {allowed:g})"
     )

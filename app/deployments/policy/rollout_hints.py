@@ -7,7 +7,7 @@ from __future__ import annotations
 
 
 def after_refusal(name: str, advice: str = "", *, has_fallback: bool) -> str:
-    """What to do about a refused or rolled back version; ``has_fallback`` if another is served."""
+    """Returns the hint for a rejected version. ``has_fallback`` means that undo is possible."""
     steps = f"retry: tondo rollout resume {name}"
     if has_fallback:
         steps += f"; to abandon the version: tondo rollout undo {name} --reason abandoned"
@@ -15,7 +15,7 @@ def after_refusal(name: str, advice: str = "", *, has_fallback: bool) -> str:
 
 
 def without_version(family: str, reference: int | str) -> str:
-    """What to do if the version or alias of a deployment does not exist."""
+    """Returns the hint for a deployment whose version or alias does not exist."""
     listing = f"see the versions: tondo models list {family}"
     if reference == "champion":
         return f"To train and promote a version: tondo train {family} --promote; to {listing}"
@@ -23,23 +23,24 @@ def without_version(family: str, reference: int | str) -> str:
 
 
 def unfamiliar(name: str) -> str:
-    """What to do if the inputs differ from the training data."""
+    """Returns the hint for inputs that differ from the training data."""
     return f"Check these features. If they are correct: {_promote(name, 'inputs-checked')}"
 
 
 def frozen(name: str) -> str:
-    """What to do while the error budget is spent."""
+    """Returns the hint for a rollout that is blocked by a spent error budget."""
     return f"To see the budget: tondo slo; if the version cannot wait: {_promote(name, 'urgent')}"
 
 
 def inconclusive(name: str) -> str:
-    """What to do about a stage with too few requests."""
+    """Returns the hint for a stage with too few requests."""
     abort = f"tondo rollout abort {name} --reason inconclusive"
-    return f"Wait for more requests, or go on: {_promote(name, 'accepted')}; to roll back: {abort}"
+    promote = _promote(name, "accepted")
+    return f"Wait for more requests, or continue: {promote}; to roll back: {abort}"
 
 
 def paused(name: str) -> str:
-    """How to continue a paused rollout."""
+    """Returns the hint for a paused rollout."""
     return f"To continue: tondo rollout resume {name}"
 
 

@@ -1,4 +1,4 @@
-"""Whether a deployment serves its clients right now, whatever its phase: pure functions."""
+"""Pure functions that determine whether a deployment is serving, regardless of its phase."""
 
 from __future__ import annotations
 
@@ -40,24 +40,24 @@ class HealthSignals:
     alerts: Mapping[str, str] = field(default_factory=dict)
     unserved: Mapping[str, str] = field(default_factory=dict)
 
-    def health(self, model: str, address: str, promised: float) -> Health:
-        """The health of the deployment or chain at ``address``, which promises an availability."""
+    def health(self, model: str, address: str, target: float) -> Health:
+        """Returns the health of a deployment or chain, given its availability SLO."""
         if not self.is_running:
             return Health("down", "the platform is not running")
         if self.unobserved:
             minutes = self.unobserved // MINUTE
             return Health("unknown", f"no requests have been counted for {minutes:,} min")
         if not self.has_door:
-            return Health("down", "the front door does not answer")
+            return Health("down", "the HTTP proxy is not responding")
         if address in self.unserved:
             return Health("down", self.unserved[address])
         counts = self.last_minute.get(model)
-        if counts is not None and counts.answered < counts.requests * promised:
+        if counts is not None and counts.answered < counts.requests * target:
             failed = f"{counts.failed:,} of {counts.requests:,} requests"
             return Health("failing", f"{failed} failed in the last minute")
         if address in self.alerts:
             return Health("at risk", self.alerts[address])
-        # The text of these alerts may name what belongs to other projects.
+        # The text of these alerts may mention resources in other projects.
         for part in (FRONT_DOOR, PREDICTORS, ONLINE_STORE):
             if part in self.alerts:
                 return Health("at risk", f"{part} has an open alert")
@@ -65,7 +65,7 @@ class HealthSignals:
 
 
 def why_unserved(status: Status) -> str:
-    """Why a deployment with this status serves nothing; "" if it serves a version."""
+    """Returns why a deployment is not serving, or "" if it is."""
     if status.phase == STEADY:
         return ""
     progress = progress_of(status)
@@ -77,25 +77,25 @@ def why_unserved(status: Status) -> str:
 
 
 def with_unhealthy(
-    needed: Sequence[AttentionItem], levels: Iterable[ServiceLevels]
+    items: Sequence[AttentionItem], levels: Iterable[ServiceLevels]
 ) -> list[AttentionItem]:
-    """What needs attention, plus the unhealthy deployments that it does not account for yet.
+    """Returns the attention items, plus any unhealthy deployments that they do not cover.
 
     ``levels`` are the rows of ``tondo slo``. A problem of the whole platform is listed once, for
     readers who would otherwise see nothing of it.
     """
-    named = {(row["kind"], row["name"]) for row in needed}
+    item_keys = {(row["kind"], row["name"]) for row in items}
     extra: dict[tuple[str, str], AttentionItem] = {}
     for row in levels:
         kind, name = row.get("kind", "Deployment"), row["deployment"]
         state = row.get("state", "ok")  # servers of earlier releases send neither
-        if state == "ok" or (kind, name) in named:
+        if state == "ok" or (kind, name) in item_keys:
             continue
         if state == "failing":
             hint = "Run: tondo slo"
         elif row["problem"].startswith(UNSERVED):
             hint = f"Run: tondo why {kind}/{name}" if kind == "Deployment" else "Run: tondo status"
-        elif needed and state != "unknown":
+        elif items and state != "unknown":
             continue
         else:
             kind, name, hint = "Platform", "serving", "Run: tondo status"
@@ -107,4 +107,4 @@ def with_unhealthy(
             "since": None,
         }
         extra.setdefault((kind, name), item)
-    return [*needed, *extra.values()]
+    return [*items, *extra.values()]

@@ -45,11 +45,11 @@ from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs
 
 @dataclass(frozen=True, slots=True)
 class Deployment:
-    """The spec of a deployment; ``reference`` is a version or an alias.
+    """A deployment's spec. ``reference`` is a version or an alias.
 
-    ``tier`` is that of its project, ``part`` the part of the version that is served. ``replicas``
-    says which ones serve it, and ``needs`` what its own ones need. Answers of a new version are
-    late after ``late_us``. While it is ``frozen``, no rollout begins.
+    ``tier`` is the project's tier, and ``part`` the part of the version to serve. ``replicas`` is
+    the replica mode, and ``needs`` the requirements of dedicated replicas. A new version's
+    responses count as late after ``late_us``. No rollout starts while the deployment is ``frozen``.
     """
 
     name: str
@@ -67,7 +67,7 @@ class Deployment:
 
 
 Replicas = Sequence[Replica] | None
-"""What every replica serves; None while Serve does not answer."""
+"""The models on each replica, or None while Ray Serve is not responding."""
 
 
 def advance(
@@ -84,13 +84,13 @@ def advance(
     deployment stays in ``Validating`` until it has a verdict.
     """
     if progress.generation != deployment.generation:
-        # After a change of its settings, a stage begins anew.
+        # Changing the spec restarts the current stage.
         progress = replace(progress, generation=deployment.generation, began=now)
     if isinstance(target, str):
         phase = DEGRADED if progress.serving else PENDING
         hint = hints.without_version(deployment.family, deployment.reference)
-        bare = replace(progress, target=None, verdict=None, stage=-1, retries=0)
-        return enter(bare, phase, now, target, hint=hint)
+        state = replace(progress, target=None, verdict=None, stage=-1, retries=0)
+        return enter(state, phase, now, target, hint=hint)
     if progress.target != target:
         return _retarget(progress, target, now)
     if progress.phase == VALIDATING:
@@ -111,16 +111,16 @@ def advance(
 
 
 def _retarget(progress: Progress, target: Candidate, now: int) -> Progress:
-    moved = replace(progress, target=target, verdict=None, stage=-1, retries=0)
+    state = replace(progress, target=target, verdict=None, stage=-1, retries=0)
     is_in_flight = progress.stage >= 0 or progress.phase in (VALIDATING, STAGING, PROMOTING)
     if is_in_flight and progress.target is not None:
         message = f"version {progress.target.version} was superseded by {target.version}"
-        return enter(moved, SUPERSEDED, now, message)
-    return _begin(moved, target, now)
+        return enter(state, SUPERSEDED, now, message)
+    return _begin(state, target, now)
 
 
 def _begin(progress: Progress, target: Candidate, now: int) -> Progress:
-    """A version that was steady before needs no validation."""
+    """Starts validating the target, or loads it directly if it has served before."""
     if target in (progress.serving, progress.previous):
         return enter(progress, STAGING, now, f"returning to version {target.version}")
     return enter(progress, VALIDATING, now, f"checking version {target.version}")
@@ -130,49 +130,49 @@ def _validated(deployment: Deployment, progress: Progress, target: Candidate, no
     verdict = progress.verdict
     if verdict is None:
         return progress
-    name, still = f"version {target.version}", _still(progress.serving)
+    name, suffix = f"version {target.version}", _still(progress.serving)
     if verdict.transient:
-        message = f"{name} could not be checked and will be retried: {verdict.refused}{still}"
+        message = f"{name} could not be checked and will be retried: {verdict.refused}{suffix}"
         return _timed_out(deployment.name, progress, message, now)
     if verdict.refused:
-        message = f"{name} was refused: {verdict.refused}{still}"
+        message = f"{name} was refused: {verdict.refused}{suffix}"
         return enter(progress, DEGRADED, now, message, _refusal_hint(deployment.name, progress))
     if progress.serving is None:
         return enter(progress, STAGING, now, f"loading {name}")
     if verdict.hint:
-        message = f"{name} waits until its features are online{still}"
+        message = f"{name} is waiting until its features are online{suffix}"
         return _waiting(progress, message, verdict.hint, _LOOK, now)
     if verdict.unfamiliar:
         why = f"these inputs differ from its training data: {verdict.unfamiliar}"
-        message = f"{name} waits because {why}{still}"
+        message = f"{name} is on hold because {why}{suffix}"
         return _waiting(progress, message, hints.unfamiliar(deployment.name), 12 * _LOOK, now)
     if deployment.rollout is None:
         return enter(progress, STAGING, now, f"loading {name}")
     if deployment.frozen:
-        message = f"{name} waits, because the error budget is spent"
+        message = f"{name} is on hold because the error budget is spent"
         hint = hints.frozen(deployment.name)
         return enter(replace(progress, retries=0), VALIDATING, now, message, hint)
     return begun(progress, now)
 
 
-def _waiting(progress: Progress, message: str, hint: str, every: int, now: int) -> Progress:
-    """Waits for the features of a version, and looks again after a while (µs)."""
+def _waiting(progress: Progress, message: str, hint: str, interval: int, now: int) -> Progress:
+    """Waits for a version's features, validating again after ``interval`` µs."""
     if progress.hint != hint:
         return replace(enter(progress, VALIDATING, now, message, hint), began=now, retries=0)
-    is_due = now - progress.began >= every
+    is_due = now - progress.began >= interval
     return replace(progress, verdict=None, began=now) if is_due else progress
 
 
 def _timed_out(name: str, progress: Progress, message: str, now: int) -> Progress:
-    """Stays in ``Validating``, and asks for another verdict after a pause."""
-    hint = f"To retry at once: tondo rollout resume {name}"
+    """Stays in ``Validating``, and retries the validation after a backoff."""
+    hint = f"To retry now: tondo rollout resume {name}"
     if progress.hint != hint:
         return replace(enter(progress, VALIDATING, now, message, hint), began=now)
     return _retried(progress, now) if now - progress.began >= _pause(progress) else progress
 
 
 def _pause(progress: Progress) -> int:
-    """The wait (µs) before a retry. Asking a gate is cheap, but loading adds to the load."""
+    """Returns the retry delay (µs). Gate checks are cheap, so only loading backs off."""
     assert progress.verdict is not None
     is_costly = progress.verdict.transient
     return backoff(progress.retries, _RETRY, _LONGEST_PAUSE) if is_costly else _RETRY
@@ -180,9 +180,9 @@ def _pause(progress: Progress) -> int:
 
 def _retried(progress: Progress, now: int) -> Progress:
     assert progress.verdict is not None
-    message = f"trying again: {progress.verdict.refused}"
-    again = replace(progress, verdict=None, retries=progress.retries + 1)
-    return enter(again, VALIDATING, now, message)
+    message = f"retrying: {progress.verdict.refused}"
+    state = replace(progress, verdict=None, retries=progress.retries + 1)
+    return enter(state, VALIDATING, now, message)
 
 
 def _refusal_hint(name: str, progress: Progress) -> str:
@@ -192,10 +192,10 @@ def _refusal_hint(name: str, progress: Progress) -> str:
 
 
 def begun(progress: Progress, now: int) -> Progress:
-    """Begins the rollout of a validated target."""
+    """Starts the rollout of a validated target."""
     assert progress.target is not None
     assert progress.serving is not None
-    text = f"loading version {progress.target.version} beside version {progress.serving.version}"
+    text = f"loading version {progress.target.version} next to version {progress.serving.version}"
     return enter(replace(progress, stage=0), STAGING, now, text)
 
 
@@ -207,7 +207,7 @@ def _beside(
     now: int,
     timeout: int,
 ) -> Progress:
-    """The target is served beside the current version, in a stage of the rollout."""
+    """Advances a shadow or canary stage, where the target runs next to the current version."""
     spec = deployment.rollout
     stage = stage_at(spec, progress.stage)
     if spec is None or stage is None:
@@ -257,14 +257,14 @@ def _decided(
 
 
 def _in_stage(progress: Progress, target: Candidate, stage: Stage, now: int) -> Progress:
-    begun = replace(progress, stage=stage.number, began=now, retries=0)
-    return enter(begun, stage.phase, now, stage.text(target.version))
+    state = replace(progress, stage=stage.number, began=now, retries=0)
+    return enter(state, stage.phase, now, stage.text(target.version))
 
 
 def _observed(
     deployment: Deployment, replicas: Sequence[Replica], stage: Stage
 ) -> tuple[Mapping[str, Tally], int]:
-    """What the replicas observed in this stage, and since when (UTC µs) the first of them did."""
+    """Returns the replicas' tallies for this stage, and when counting started (UTC µs)."""
     slots = [slot for replica in replicas if (slot := replica.get(deployment.model))]
     reports = [s.evidence for s in slots if s.evidence.get("stage") == str(stage.number)]
     since = min((report["since"] for report in reports), default=0)
@@ -272,7 +272,7 @@ def _observed(
 
 
 def _has_grown(before: Counts, after: Counts) -> bool:
-    """Whether there is a tenth more to tell, so that the status does not change all the time."""
+    """Returns whether any count grew by over 10%, which limits status updates."""
     return any(
         count > before.get(arm, {}).get(name, 0) * 1.1
         for arm, counts in after.items()
@@ -281,7 +281,7 @@ def _has_grown(before: Counts, after: Counts) -> bool:
 
 
 def promoted(progress: Progress, now: int) -> Progress:
-    """Lets the target answer all requests."""
+    """Routes all traffic to the target."""
     assert progress.target is not None
     text = f"version {progress.target.version} takes over all requests"
     return enter(replace(progress, stage=-1), PROMOTING, now, text)
@@ -306,9 +306,9 @@ def _staged(
 def _loaded_later(
     name: str, progress: Progress, problem: str, refused: Verdict | None, now: int, timeout: int
 ) -> Progress:
-    """Waits for the replicas, unless one refused the target or the time is over.
+    """Waits for the replicas to load the target, and rolls back on failure or timeout.
 
-    The time begins anew after an outage, in which no replica could load anything.
+    The timeout restarts after an outage, in which no replica could load anything.
     """
     if problem in OUTAGES:
         return replace(progress, operator_message=problem)
@@ -324,14 +324,14 @@ OUTAGES = ("Serve does not answer", "no replica is up")
 
 
 def outage_of(model: str, progress: Progress, replicas: Replicas) -> str:
-    """Why no replica is known to answer for a model; "" if one does, or if it has no version."""
+    """Returns why no replica is serving a model, or "" if one is or the model has no version."""
     pushed = progress.pushed
     if pushed is None:
         return ""
     slots = [slot for replica in replicas or () if (slot := replica.get(model))]
     problem, refused = _loading(model, pushed, replicas)
     for slot in slots:
-        # Until a replica has loaded a new version, it answers with the one before.
+        # Until a replica has loaded a new version, it serves the previous one.
         has_version = slot.ready or slot.version not in (None, pushed.version)
         # A replica that has not tried to load it would probably fail like the others.
         if has_version and (slot.loaded or not refused):
@@ -342,14 +342,14 @@ def outage_of(model: str, progress: Progress, replicas: Replicas) -> str:
 
 
 def taken_back(name: str, progress: Progress, verdict: Verdict, now: int) -> Progress:
-    """Returns a deployment to the version before the target."""
+    """Rolls a deployment back to the version that served before the target."""
     target = progress.target
     assert target is not None
-    marked = replace(progress, verdict=verdict, stage=-1)
+    state = replace(progress, verdict=verdict, stage=-1)
     retry = " and will be retried" if verdict.again else ""
     message = f"version {target.version} was rolled back{retry}: {verdict.refused}"
     phase = DEGRADED if progress.serving in (None, target) else ROLLING_BACK
-    return enter(marked, phase, now, message, _refusal_hint(name, marked))
+    return enter(state, phase, now, message, _refusal_hint(name, state))
 
 
 def _kept(
@@ -372,10 +372,10 @@ def _kept(
         why = f"{problem}: {refused.refused}" if refused else problem
         message = f"predictions may be slow or refused: {why}"
         return enter(progress, DEGRADED, now, message, operator_message=problem)
-    troubles = (replica[deployment.model].reason for replica in replicas or ())
-    trouble = next(filter(None, troubles), "")
-    served = f"version {target.version} is served"
-    return enter(progress, STEADY, now, f"{served}, but {trouble}" if trouble else served)
+    reasons = (replica[deployment.model].reason for replica in replicas or ())
+    reason = next(filter(None, reasons), "")
+    summary = f"version {target.version} is served"
+    return enter(progress, STEADY, now, f"{summary}, but {reason}" if reason else summary)
 
 
 _RETRY, _LONGEST_PAUSE = 60_000_000, 900_000_000
@@ -383,7 +383,7 @@ _LOOK = 5_000_000
 
 
 def _loading(name: str, candidate: Candidate, replicas: Replicas) -> tuple[str, Verdict | None]:
-    """Why not every replica serves the candidate under this name, and why one refused it."""
+    """Returns why the candidate is not on every replica yet, and any load failure."""
     if replicas is None:
         return OUTAGES[0], None
     if not replicas:
@@ -410,33 +410,33 @@ Order = Callable[[str, Progress, str, int], Progress]
 
 
 def pause(name: str, progress: Progress, why: str, now: int) -> Progress:
-    """Keeps the share of the new version as it is. A limit that it exceeds still ends the stage."""
+    """Freezes the traffic split. The new version is still rolled back if it exceeds a limit."""
     if progress.stage < 0 or progress.paused or progress.phase == STAGING:
         raise _not_now(name, progress, "pause")
     return replace(progress, paused=True, message=f"paused {why}", hint=hints.paused(name))
 
 
 def resume(name: str, progress: Progress, why: str, now: int) -> Progress:
-    """Begins the paused stage again, or the whole rollout if it was taken back."""
+    """Restarts the paused stage, or the whole rollout if it was rolled back."""
     if progress.paused:
         return replace(progress, paused=False, began=now, message=f"resumed {why}", hint="")
     if progress.verdict is None or not progress.verdict.refused or progress.target is None:
         raise _not_now(name, progress, "resume")
-    return enter(replace(progress, verdict=None, retries=0), VALIDATING, now, f"begun again {why}")
+    return enter(replace(progress, verdict=None, retries=0), VALIDATING, now, f"restarted {why}")
 
 
 def promote(name: str, progress: Progress, why: str, now: int) -> Progress:
-    """Skips the remaining stages, or begins with the first one in spite of a spent error budget."""
+    """Skips the remaining stages, or starts the first stage despite a spent error budget."""
     passed = progress.verdict is not None and not progress.verdict.refused
     if progress.phase == VALIDATING and passed and progress.serving is not None:
-        return replace(begun(progress, now), operator_message=f"begun early {why}")
+        return replace(begun(progress, now), operator_message=f"started early {why}")
     if progress.stage < 0:
         raise _not_now(name, progress, "promote")
     return replace(promoted(progress, now), operator_message=f"promoted early {why}")
 
 
 def abort(name: str, progress: Progress, why: str, now: int) -> Progress:
-    """Takes the new version back."""
+    """Rolls the new version back."""
     is_retried = progress.verdict is not None and progress.verdict.again
     is_loading = progress.phase in (VALIDATING, STAGING, PROMOTING)
     if progress.stage < 0 and not is_loading and not is_retried:
@@ -453,7 +453,7 @@ ORDERS: Mapping[str, Order] = {
 
 
 def _not_now(name: str, progress: Progress, order: str) -> Conflict:
-    hint = "A rollout begins when the deployment's version or alias changes."
+    hint = "A rollout starts when the deployment's version or alias changes."
     if progress.phase == ROLLED_BACK:
         hint = f"To retry it: tondo rollout resume {name}"
-    return Conflict(f"there is no rollout to {order}: its phase is {progress.shown}", hint)
+    return Conflict(f"no rollout to {order}: the deployment's phase is {progress.shown}", hint)

@@ -24,9 +24,9 @@ def predict_command(model: str, request: ExampleRequest) -> str:
 
 
 def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleRequest:
-    """A request with the keys and fields of the first training row, as JSON has them.
+    """Builds a JSON request from the keys and fields of the first training row.
 
-    They are null if that cannot be read.
+    The values are null if the row cannot be read.
     """
     parts = {"entities": version.inputs["entities"], "request": version.inputs["request"]}
     if part:
@@ -38,8 +38,8 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleR
     types = {**parts["request"], **parts["entities"]}
     try:
         spine = find_set(platform.home, version.lineage.training_set).spine
-        first = next(pq.ParquetFile(spine).iter_batches(1))
-        row = {name: _value(first.column(name), dtype) for name, dtype in types.items()}
+        batch = next(pq.ParquetFile(spine).iter_batches(1))
+        row = {name: _value(batch.column(name), dtype) for name, dtype in types.items()}
     except (NotFound, OSError, StopIteration, LookupError):
         row = {}
     request: ExampleRequest = {
@@ -51,7 +51,7 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleR
 
 
 def _value(column: pa.Array, dtype: DType) -> Any:
-    """The first value in the type that requests need, which a table may store as another."""
+    """Returns a column's first value cast to the request's type, or None if the cast fails."""
     try:
         return column.cast(to_arrow(dtype))[0].as_py(maps_as_pydicts="lossy")
     except pa.ArrowException:

@@ -1,4 +1,4 @@
-"""Explains a served prediction by its logged features and the version that answered."""
+"""Explains a served prediction using its logged features and model version."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ _TOLERANCE = 1e-4
 def explain(
     platform: Platform, request: str, part: str = "", is_visible: FamilyFilter | None = None
 ) -> PredictionExplanation:
-    """What each feature contributed to the answer of a request.
+    """Returns each feature's contribution to a logged prediction.
 
     ``request`` is the ``request_id``, with ``/1`` for the second row of a request, and so on.
-    ``part`` names a class, target or quantile of the answer; by default, it is the most probable
-    class, or the first one. The contributions and ``base`` add up to ``total``. Raises NotFound if
-    the request is not in the log, and DamagedData if the version gives another answer now.
+    ``part`` names a class, target or quantile, and defaults to the most likely class or the first
+    output. The contributions and ``base`` add up to ``total``. Raises NotFound if the request is
+    not in the log, and DamagedData if the prediction cannot be reproduced.
     """
     row = logged_row(platform.lake(), request, is_visible)
     if pa.types.is_list(row[PREDICTION].type):
-        raise BadInput("the individual numbers of an embedding have no meaning")
+        raise BadInput("cannot explain an embedding: its individual dimensions have no meaning")
     family, number = row["family"][0].as_py(), row["version"][0].as_py()
     with platform.gallery() as gallery:
         version = gallery.get(family, number)
@@ -41,10 +41,10 @@ def explain(
     matrix = package.prepare_table(row)
     scores = runtime.predict(matrix)
     _check(request, row, answer, scores)
-    place = _place(answer, scores.reshape(-1), part)
-    shares = contributions(package, runtime, matrix)
-    source = answer.source(shares.total[0], place)
-    values = shares.values[0, source]
+    index = _place(answer, scores.reshape(-1), part)
+    attribution = contributions(package, runtime, matrix)
+    source = answer.source(attribution.total[0], index)
+    values = attribution.values[0, source]
     order = np.argsort(-np.abs(values), kind="stable").tolist()
     names = feature_names(package)
     return {
@@ -52,12 +52,12 @@ def explain(
         "model": version.name,
         "at": written(row["at"].cast(pa.int64())[0].as_py()),
         "answer": answer.kind,
-        "part": answer.names[place] if answer.names else "",
-        "score": float(scores.reshape(-1)[place]),
-        "unit": shares.unit,
-        "total": float(shares.total[0, source]),
-        "base": float(shares.base[0, source]),
-        "error": shares.error,
+        "part": answer.names[index] if answer.names else "",
+        "score": float(scores.reshape(-1)[index]),
+        "unit": attribution.unit,
+        "total": float(attribution.total[0, source]),
+        "base": float(attribution.base[0, source]),
+        "error": attribution.error,
         "contributions": [
             {
                 "feature": names[k],
@@ -70,29 +70,29 @@ def explain(
 
 
 def _check(request: str, row: pa.Table, answer: Answer, scores: Any) -> None:
-    """Raises DamagedData if the logged answer is not that of the logged features."""
+    """Raises DamagedData if the logged features do not reproduce the logged prediction."""
     logged = answer.in_order(answer.scores(row.column(PREDICTION)))
     if not np.allclose(logged, scores, rtol=_TOLERANCE, atol=_TOLERANCE):
         raise DamagedData(
-            f"the version that answered {request!r} gives another answer for its logged features: "
+            f"cannot reproduce prediction {request!r} from its logged features: got "
             f"{answer.plain(scores)[0]}, not {answer.plain(logged)[0]}",
-            "Check whether the log was changed, as by an erasure. An explanation would be wrong.",
+            "Check whether the prediction log was modified, for example by an erasure.",
         )
 
 
 def _place(answer: Answer, scores: Any, part: str) -> int:
-    """Which number of the answer to explain."""
+    """Returns the index of the output to explain."""
     if not part:
         return int(scores.argmax()) if answer.kind == "classes" else 0
     if part not in answer.names:
         raise BadInput(
-            f"the answer has no part {part!r}", did_you_mean(part, answer.names, "parts")
+            f"the prediction has no part {part!r}", did_you_mean(part, answer.names, "parts")
         )
     return answer.names.index(part)
 
 
-def _value(package: Package, row: pa.Table, place: int) -> Any:
-    """What the column was computed from: the value itself, or those of several outputs by name."""
-    outputs = list(dict.fromkeys(package.manifest.columns[place].expr.names()))
+def _value(package: Package, row: pa.Table, index: int) -> Any:
+    """Returns a model column's input value, or a dict by name if it has several inputs."""
+    outputs = list(dict.fromkeys(package.manifest.columns[index].expr.names()))
     values = {name: row.column(name)[0].as_py() for name in outputs}
     return values[outputs[0]] if len(outputs) == 1 else values

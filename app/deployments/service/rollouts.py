@@ -1,4 +1,4 @@
-"""Shows the rollout of a deployment, and gives it orders."""
+"""Reports on and controls a deployment's rollout."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ UNDO = "undo"
 
 
 def rollout_of(platform: Platform, name: str) -> RolloutStatus:
-    """The state of a deployment's rollout: its stages, and what the latest one has shown."""
+    """Returns a rollout's status, with its stages and the results of the latest stage."""
     name = platform.called("Deployment", name)
     with platform.catalog() as catalog:
         stored = catalog.get("Deployment", name)
@@ -43,46 +43,48 @@ def rollout_of(platform: Platform, name: str) -> RolloutStatus:
     }
 
 
-def order(platform: Platform, name: str, what: str, reason: str) -> RolloutStatus | UndoneRollout:
+def order(platform: Platform, name: str, action: str, reason: str) -> RolloutStatus | UndoneRollout:
     """Pauses, resumes, promotes, aborts or undoes the rollout of a deployment.
 
-    Raises Conflict if there is none that could follow the order.
+    Raises Conflict if the action is not possible in the current phase.
     """
-    if what != "resume" and not reason.strip():
-        raise BadInput(f"tondo rollout {what} needs a reason, for the record", "Add --reason TEXT.")
+    if action != "resume" and not reason.strip():
+        raise BadInput(
+            f"tondo rollout {action} needs a reason for the audit log", "Add --reason TEXT."
+        )
     name = platform.called("Deployment", name)
-    about = {"name": name, "reason": reason, "actor": whoami()}
+    arguments = {"name": name, "reason": reason, "actor": whoami()}
     with control(platform, "tondo rollout") as commands:
-        if what == UNDO:
-            undone: UndoneRollout = commands.ask("undo_rollout", about)
-            return undone
-        commands.ask("rollout", {**about, "order": what})
+        if action == UNDO:
+            result: UndoneRollout = commands.ask("undo_rollout", arguments)
+            return result
+        commands.ask("rollout", {**arguments, "order": action})
     return rollout_of(platform, name)
 
 
 def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
-    """Takes the new version back if its answers have turned out certainly worse.
+    """Rolls the new version back if it is significantly worse on real outcomes.
 
     Raises Conflict if there is no stage.
     """
     name = platform.called("Deployment", name)
-    found = compare_outcomes(platform, name)
+    result = compare_outcomes(platform, name)
     # Meanwhile, another stage or the rollout of another version may have begun.
-    if found["worse"] and rollout_of(platform, name)["outcomes"]:
-        order(platform, name, "abort", found["worse"])
+    if result["worse"] and rollout_of(platform, name)["outcomes"]:
+        order(platform, name, "abort", result["worse"])
     clear_record(platform.home, "rollout", name)
-    return found
+    return result
 
 
 def _stages(spec: RolloutSpec, progress: Progress) -> list[RolloutStage]:
-    present = progress.stage if progress.began else None  # before, it is still being loaded
+    active = progress.stage if progress.began else None  # before, it is still being loaded
     return [
         {
             "arm": stage.arm,
             "percent": stage.percent,
             "for": duration(stage.length),
-            "since": written(progress.began) if number == present else None,
-            "until": written(progress.began + stage.length) if number == present else None,
+            "since": written(progress.began) if number == active else None,
+            "until": written(progress.began + stage.length) if number == active else None,
         }
         for number, stage in enumerate(stages(spec))
     ]

@@ -1,11 +1,12 @@
-"""Compares what a version would read now with what it has learned from, before it takes over.
+"""Compares a new version's live inputs with its training data before the rollout.
 
-The rows are recent requests with the features that the online store has now. A column that is as
-far off for the version that answers today says nothing against the new one: the world has changed
-since both learned. Columns that depend on the time of the request are left out.
+The rows are recent requests joined with the current online features. A column that has also drifted
+for the current version is not held against the new one, since the data changed after both were
+trained. Columns that depend on the request time are skipped.
 
-All features are read at one moment, so a thousand requests about one customer show one value. They
-count as one, and those about two equally busy ones as two (Kish's effective sample size).
+All features are read at the same time, so a thousand requests for one customer yield one value and
+count as one row. Requests for two equally busy customers count as two (Kish's effective sample
+size).
 """
 
 from __future__ import annotations
@@ -40,14 +41,14 @@ _WINDOW = 7 * DAY
 _MOST = 2_000
 _NAMED = 3
 _POLICY = DriftPolicy(outside_floor=0.05)
-"""Holding up a rollout takes more than an alert does, as counters outgrow any range."""
+"""Blocking a rollout needs more evidence than an alert, because counters outgrow any range."""
 _COLUMNS = ["at", "entities", "request", "version"]
 
 
 def unfamiliar_inputs(platform: Platform, package: Package) -> str:
-    """The inputs that a new version does not know like this, and how they differ; "" if all fit.
+    """Describes the live inputs that differ from a new version's training data.
 
-    It is also empty if too few requests are known, or if the online store does not answer.
+    Returns "" if none differ, too few requests are logged, or the online store is not responding.
     """
     family = package.manifest.family
     requests = None if package.parts else _recent_requests(platform.lake(), platform.clock, family)
@@ -59,8 +60,8 @@ def unfamiliar_inputs(platform: Platform, package: Package) -> str:
         with platform.gallery() as gallery:
             version = family, requests.column("version")[0].as_py()
             current = package_behind(platform.artifacts(), gallery, version)
-        usual = () if current is None else _drifted(online, platform.clock, current, requests)
-        names = {column.feature for column in usual}
+        baseline = () if current is None else _drifted(online, platform.clock, current, requests)
+        names = {column.feature for column in baseline}
         drifted = [column for column in drifted if column.feature not in names]
         if current is not None and not any(b.limits for b in current.baseline().features.values()):
             # A package of an earlier release cannot show that its range is exceeded as well.
@@ -70,7 +71,7 @@ def unfamiliar_inputs(platform: Platform, package: Package) -> str:
 
 
 def _recent_requests(lake: KeptLake, clock: Clock, family: str) -> pa.Table | None:
-    """Requests of the last days, the newest first."""
+    """Returns a sample of the last week's requests, newest first."""
     now = clock.now()
     tables = answers_in(lake, family, _COLUMNS, (now - _WINDOW, now + 1))
     if not any(table.num_rows for table in tables):
@@ -87,24 +88,24 @@ def _drifted(
     rows = _served_now(online, clock, plan, spine)
     if rows is None:
         return []
-    texts, moving = text_outputs(package.manifest.columns), _moving(plan)
-    counting, learned, seen = _independent(plan, spine), dict[str, Histogram](), {}
+    texts, time_dependent = text_outputs(package.manifest.columns), _moving(plan)
+    sample_sizes, reference, live = _independent(plan, spine), dict[str, Histogram](), {}
     for name, bins in package.baseline().features.items():
         column = name.partition("[")[0]
-        if column in moving:
+        if column in time_dependent:
             continue
-        learned[name] = histogram_in(bins)
-        values = learned[name].count(binned_values(rows, name, texts.get(name), bins.has_texts))
-        share = counting[column] / rows.num_rows
-        counts = tuple(round(count * share) for count in values.counts)
-        missing, outside = round(values.missing * share), int(values.outside * share)
+        reference[name] = histogram_in(bins)
+        values = reference[name].count(binned_values(rows, name, texts.get(name), bins.has_texts))
+        scale = sample_sizes[column] / rows.num_rows
+        counts = tuple(round(count * scale) for count in values.counts)
+        missing, outside = round(values.missing * scale), int(values.outside * scale)
         scaled = replace(values, counts=counts, missing=missing, outside=outside)
-        seen[name] = replace(scaled, commonest=int((values.commonest or 0) * share))
-    return list(check(learned, seen, _POLICY).drifted)
+        live[name] = replace(scaled, commonest=int((values.commonest or 0) * scale))
+    return list(check(reference, live, _POLICY).drifted)
 
 
 def _independent(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
-    """As how many rows the requests count, for each output."""
+    """Returns the effective sample size of the requests for each output."""
     keys = {view.role: [*view.key_columns] for view in plan.views}
     all_keys = [*plan.key_columns, *plan.request_columns]
     sizes: dict[str, float] = {}
@@ -121,10 +122,10 @@ def _served_now(
     """The outputs of a service for the requests; None if some cannot be read."""
     reader = FeatureReader(plan, online, cache_us=0, clock=clock)
     requests = spine.to_pylist()
-    served = reader.read(requests, [clock.now()] * len(requests))
-    if any("error" in answer.states for answer in served):
+    results = reader.read(requests, [clock.now()] * len(requests))
+    if any("error" in result.states for result in results):
         return None
-    columns = zip(*(answer.values for answer in served), strict=True)
+    columns = zip(*(result.values for result in results), strict=True)
     return pa.table(
         {
             output.column: pa.array(values, to_arrow(output.dtype))

@@ -33,10 +33,10 @@ class PackageValidator:
     timeout_s: float = 120.0
     is_online: Callable[[FeatureView], bool] = lambda view: True
     unfamiliar: Callable[[Package], str] = lambda package: ""
-    _tried: Package | None = None
+    _last_package: Package | None = None
 
     def __call__(self, family: str, candidate: Candidate) -> Verdict:
-        """The verdict; only temporary errors, such as a timeout, allow a retry."""
+        """Validates a candidate. Only temporary errors, such as a timeout, allow a retry."""
         try:
             return self._check(family, candidate)
         except Unavailable as error:
@@ -50,7 +50,7 @@ class PackageValidator:
         package = self._whole(candidate.digest)
         if package.manifest.family != family:
             raise DefinitionError(
-                f"the package was made for {package.manifest.family}, not for {family}",
+                f"the package was built for {package.manifest.family}, not for {family}",
                 "Register it under its own family.",
             )
         self._check_features(package.plan, self.library())
@@ -61,9 +61,9 @@ class PackageValidator:
                 hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing)
             else:
                 unfamiliar = self._unfamiliar(package)
-        except Unavailable as error:  # which is no reason to let the version pass
+        except Unavailable as error:  # an outage must not let the version pass unchecked
             _log.info("the features of %s were not checked: %s", family, error.what)
-            hint = "Its features could not be read, which is retried. Run: tondo status"
+            hint = "Reading its features failed and will be retried. Run: tondo status"
         answers = "" if answer.is_single else answer.kind
         return Verdict(hint=hint, answers=answers, unfamiliar=unfamiliar)
 
@@ -77,19 +77,19 @@ class PackageValidator:
             return ""
 
     def _whole(self, digest: str) -> Package:
-        """The package, which is tried once, however long its version waits for features."""
-        if self._tried is None or self._tried.digest != digest:
+        """Validates and loads a package, caching it while the version waits for features."""
+        if self._last_package is None or self._last_package.digest != digest:
             path = self.artifacts.path(digest)
             validate_in_child(path, digest, timeout=self.timeout_s)
-            self._tried = load_package(path, digest)
-        return self._tried
+            self._last_package = load_package(path, digest)
+        return self._last_package
 
     def _check_features(self, plan: ServicePlan, library: Library) -> None:
-        """Rejects a model if a view no longer exists with the meaning that it was trained on."""
-        now = {view.name: view.fingerprint for view in library.views()}
+        """Rejects a model if a view definition that it was trained on is no longer available."""
+        fingerprints = {view.name: view.fingerprint for view in library.views()}
         earlier = {view.fingerprint for view in library.earlier_views()}
         for view in (part.view for part in plan.views):
-            current, ref = now.get(view.name), f"{view.name}@{view.fingerprint}"
+            current, ref = fingerprints.get(view.name), f"{view.name}@{view.fingerprint}"
             if current == view.fingerprint:
                 continue
             if current is None and view.fingerprint not in earlier:
@@ -99,7 +99,7 @@ class PackageValidator:
                 )
             if view.fingerprint not in earlier:
                 raise DefinitionError(
-                    f"the meaning of feature view {view.name} has changed since training "
+                    f"the definition of feature view {view.name} has changed since training "
                     f"({view.fingerprint} then, {current} now)",
                     "Train the model again, or apply the old definition.",
                 )

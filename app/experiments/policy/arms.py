@@ -15,7 +15,7 @@ from tondo.serving.arms.split import CURRENT, SHADOW, Split, served_as
 
 @dataclass(frozen=True, slots=True)
 class ServedArms:
-    """What the replicas serve for an experiment, beside the current version of its model.
+    """The versions and traffic split of an experiment, served alongside the current version.
 
     Each arm has the name that it is served under, its name in the log, and its version.
     """
@@ -27,18 +27,18 @@ class ServedArms:
 def labels_of(name: str, spec: ExperimentSpec) -> tuple[str, ...]:
     """The names of an experiment's arms in the prediction log.
 
-    Beside a shadow, the control is whatever answers.
+    In a shadow experiment, the control is the version that is currently serving.
     """
     return (CURRENT, SHADOW) if spec.shadow else tuple(f"{name}.{arm.name}" for arm in spec.arms)
 
 
 def run_of(name: str, course: Course) -> str:
-    """A name for the time since an experiment last began."""
+    """Returns an id for the experiment's current run, which changes when it restarts."""
     return f"{name}:{course.began}"
 
 
 def served_arms(name: str, spec: ExperimentSpec, course: Course) -> ServedArms:
-    """What the replicas serve for a running experiment."""
+    """Returns the versions and traffic split for a running experiment."""
     labels, run = labels_of(name, spec), run_of(name, course)
     if spec.shadow:
         arms = ((served_as(spec.model, SHADOW), SHADOW, course.versions[1]),)
@@ -47,28 +47,28 @@ def served_arms(name: str, spec: ExperimentSpec, course: Course) -> ServedArms:
     shares = {CURRENT: course.place} if course.place else {}
     shares |= dict(zip(labels, course.shares(spec)[-1][1], strict=True))
     names = (served_as(spec.model, label) for label in labels)
-    beside = tuple(zip(names, labels, course.versions, strict=True))
+    entries = tuple(zip(names, labels, course.versions, strict=True))
     layer = f"layer:{spec.layer or name}"
-    return ServedArms(beside, Split(spec.model, layer, run, shares, by=spec.by, arm_salt=run))
+    return ServedArms(entries, Split(spec.model, layer, run, shares, by=spec.by, arm_salt=run))
 
 
 def harmful(name: str, spec: ExperimentSpec, evidence: Mapping[str, Tally]) -> str:
-    """Which arm certainly fails more often than the control, and why; empty if none."""
+    """Describes the first arm that fails significantly more than the control, or returns ""."""
     control, *others = (evidence.get(arm, Tally()) for arm in labels_of(name, spec))
     for arm, tally in zip(spec.arms[1:], others, strict=True):
         why = breach(tally, control, spec.abort_if)
         if why:
-            return f"{arm.name} does harm: {why}"
+            return f"{arm.name} exceeded a guardrail: {why}"
     return ""
 
 
 def share_of(spec: ExperimentSpec) -> float:
-    """The share of the units that an experiment needs for itself."""
+    """Returns the fraction of units that an experiment reserves."""
     return 0.0 if spec.shadow else sum(arm.share for arm in spec.arms)
 
 
 def free_place(share: float, ranges: Sequence[tuple[float, float]]) -> float | None:
-    """The first place in a layer with room for a share, given the starts and ends of others."""
+    """Returns the first offset in a layer where ``share`` fits between the used ``ranges``."""
     start = 0.0
     for begin, end in sorted(ranges):
         if begin - start >= share - _ROUNDING:

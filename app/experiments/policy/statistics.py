@@ -23,9 +23,9 @@ from tondo.serving.monitoring.drift import chi_square_survival
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 BROKEN_BELOW = 0.0001
-"""The sample ratio below which arms are not compared. It allows for looking again every day."""
+"""The sample ratio p-value below which arms are not compared. Low enough for daily checks."""
 _PRECISION = 1e-12
-"""The least standard error, as a share of the mean. Smaller ones are those of rounding."""
+"""The minimum standard error relative to the mean. Anything smaller is rounding noise."""
 _ROUNDS = 30
 
 
@@ -33,7 +33,7 @@ _ROUNDS = 30
 class Effect:
     """The estimated difference of an arm from the control, with its standard error.
 
-    ``units`` are those of both arms together, or the pairs.
+    ``units`` is the number of units in both arms, or the number of pairs.
     """
 
     control: float
@@ -48,13 +48,13 @@ class Effect:
         return float(p_values(self.difference / self.error, self.units, mixture))
 
     def interval(self, mixture: float, alpha: float) -> tuple[float, float]:
-        """The differences that the data do not rule out, however often one has looked."""
+        """Returns the always-valid confidence interval of the difference."""
         half = self.error * float(reach(self.units, mixture, alpha))
         return self.difference - half, self.difference + half
 
 
 def mixture_for(units: int, alpha: float) -> float:
-    """The mixture whose intervals are narrowest after so many units.
+    """Returns the mixture variance that gives the narrowest intervals at this sample size.
 
     With ``x = units · mixture``, the width has its minimum where ``x = ln((1 + x) / α²)``.
     """
@@ -69,22 +69,22 @@ def p_values(score: Floats | float, units: Floats | float, mixture: float) -> Fl
 
     If there is no difference, it ever falls below ``α`` with a probability of at most ``α``.
     """
-    grown = 1 + units * mixture
-    inverse = np.sqrt(grown) * np.exp(-(score**2) / 2 * (1 - 1 / grown))
+    scale = 1 + units * mixture
+    inverse = np.sqrt(scale) * np.exp(-(score**2) / 2 * (1 - 1 / scale))
     return np.asarray(np.minimum(inverse, 1))
 
 
 def reach(units: Floats | float, mixture: float, alpha: float) -> Floats:
-    """By how many standard errors the interval extends to each side of the estimate.
+    """Returns the interval's half-width in standard errors.
 
     It excludes zero exactly when the p-value is below ``alpha``.
     """
-    grown = 1 + units * mixture
-    return np.asarray(np.sqrt(np.log(grown / alpha**2) / (1 - 1 / grown)))
+    scale = 1 + units * mixture
+    return np.asarray(np.sqrt(np.log(scale / alpha**2) / (1 - 1 / scale)))
 
 
 def shared_alpha(p_values: Sequence[float], alpha: float) -> float:
-    """The level for each of several tests, so that few of the differences found are false.
+    """Returns the per-test significance level that controls the false discovery rate.
 
     A p-value at or below it is a discovery of Benjamini and Hochberg's procedure (1995): at most a
     share ``alpha`` of these is false on average. Intervals of the same level are wrong just as
@@ -101,28 +101,28 @@ def sample_ratio(units: Sequence[int], shares: Sequence[float]) -> float:
 
     If it is tiny, the assignment or the log is broken, and no comparison of the arms is valid.
     """
-    total, whole = sum(units), sum(shares)
+    total, total_share = sum(units), sum(shares)
     if not total:
         return 1.0
-    expected = [total * share / whole for share in shares]
+    expected = [total * share / total_share for share in shares]
     distance = sum((n - m) ** 2 / m for n, m in zip(units, expected, strict=True))
     return chi_square_survival(distance, len(units) - 1)
 
 
 def unit_means(unit: Ints, values: Floats) -> tuple[Ints, Floats]:
-    """The units that have a value, and the mean of each one's values; NaN is no value.
+    """Returns the units that have values and the mean for each, ignoring NaN.
 
     The requests of one unit are not independent of each other, whereas units are.
     """
-    known = ~np.isnan(values)
-    units, place = np.unique(unit[known], return_inverse=True)
-    return units, np.bincount(place, values[known]) / np.bincount(place)
+    is_valid = ~np.isnan(values)
+    units, index = np.unique(unit[is_valid], return_inverse=True)
+    return units, np.bincount(index, values[is_valid]) / np.bincount(index)
 
 
 def mean_of(values: Floats, weights: Floats | None = None) -> tuple[float, float]:
     """The mean of at least two units, and its standard error.
 
-    If the share of an arm has changed, each unit has the ``weight`` of one by the share at its time
+    If the share of an arm has changed, each unit is weighted by the inverse of its share then
     (self-normalized inverse propensity scoring). Otherwise, an arm that got more units on good days
     would seem better.
     """
@@ -138,35 +138,35 @@ def difference(
 ) -> Effect:
     """Compares the means of two arms."""
     mean, error = mean_of(control, weights[0])
-    other, its_error = mean_of(treated, weights[1])
+    treated_mean, treated_error = mean_of(treated, weights[1])
     units = len(control) + len(treated)
-    return Effect(mean, other - mean, float(np.hypot(error, its_error)), units)
+    return Effect(mean, treated_mean - mean, float(np.hypot(error, treated_error)), units)
 
 
 def paired_difference(control: Floats, treated: Floats) -> Effect:
-    """Compares two versions that answered the same requests, unit by unit.
+    """Compares two versions that scored the same requests, unit by unit.
 
     What makes a unit easy or hard for both of them cancels out, so that small differences show.
     """
-    apart = treated - control
-    mean, error = float(np.mean(control)), float(np.std(apart, ddof=1) / np.sqrt(len(apart)))
-    return Effect(mean, float(np.mean(apart)), max(error, _PRECISION * abs(mean)), len(apart))
+    deltas = treated - control
+    mean, error = float(np.mean(control)), float(np.std(deltas, ddof=1) / np.sqrt(len(deltas)))
+    return Effect(mean, float(np.mean(deltas)), max(error, _PRECISION * abs(mean)), len(deltas))
 
 
 def adjusted(
     control: Floats, treated: Floats, before: tuple[Floats, Floats]
 ) -> tuple[Floats, Floats]:
-    """Removes from each value what was already to be expected from the time ``before``.
+    """Reduces variance using each unit's pre-experiment value in ``before``.
 
     CUPED (Deng, Xu, Kohavi and Walker 2013): ``y - θ (x - mean x)`` with ``θ = cov(x, y) / var x``
     has the same expected difference, and a variance that is smaller by the squared correlation. NaN
     is an unknown ``x`` and changes nothing.
     """
-    known = np.concatenate(before)
-    middle = np.nanmean(known) if not np.isnan(known).all() else 0.0
-    x0, x1 = (np.where(np.isnan(x), 0.0, x - middle) for x in before)
+    covariate = np.concatenate(before)
+    center = np.nanmean(covariate) if not np.isnan(covariate).all() else 0.0
+    x0, x1 = (np.where(np.isnan(x), 0.0, x - center) for x in before)
     # Deviations from each arm's own mean, so that the effect does not count as correlation.
-    apart = [(x - x.mean(), y - y.mean()) for x, y in ((x0, control), (x1, treated))]
-    spread = sum(float(x @ x) for x, _ in apart)
-    slope = sum(float(x @ y) for x, y in apart) / spread if spread else 0.0
+    deviations = [(x - x.mean(), y - y.mean()) for x, y in ((x0, control), (x1, treated))]
+    spread = sum(float(x @ x) for x, _ in deviations)
+    slope = sum(float(x @ y) for x, y in deviations) / spread if spread else 0.0
     return control - slope * x0, treated - slope * x1

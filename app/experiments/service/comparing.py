@@ -1,4 +1,4 @@
-"""Compares the arms of an experiment metric by metric, and says what that means."""
+"""Compares an experiment's arms on each metric and summarizes the results."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from tondo.app.experiments.service.measures import Measured
 
 BETTER, WORSE, OPEN, BROKEN = "better", "worse", "no difference found yet", "assignment broken"
 SURE = 0.001
-"""The level of the A/A check, which must hardly ever be wrong."""
+"""The significance level of the A/A check, set low to avoid false alarms."""
 LEAST = 100
-"""With fewer units in an arm, nothing is said about it: the estimated variance may be far off."""
+"""The minimum number of units per arm. With fewer, the variance estimate is unreliable."""
 _MOMENTS = 24
-"""In how many steps the course of an experiment is drawn."""
+"""The number of points in an experiment's timeline chart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Comparison:
     segment: str = ""
 
     def data(self) -> ArmComparison:
-        """As JSON data."""
+        """Returns the comparison as JSON-serializable data."""
         return {
             "metric": self.metric,
             "arm": self.arm,
@@ -66,14 +66,14 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """What the data say about an arm, as one word and as a sentence."""
+    """The verdict on an arm, with a sentence that explains it."""
 
     arm: str
     verdict: str
     text: str
 
     def data(self) -> ArmVerdict:
-        """As JSON data."""
+        """Returns the verdict as JSON-serializable data."""
         return {"arm": self.arm, "verdict": self.verdict, "text": self.text}
 
 
@@ -89,24 +89,24 @@ class Pair:
 
     @property
     def units(self) -> tuple[int, int]:
-        """How many units have a value in each."""
+        """The number of units with a value in the control and in the treatment arm."""
         return len(self.control.unit), len(self.treated.unit)
 
     def of(self, segment: str, units: Ints) -> Pair:
-        """The same for the units of a segment."""
+        """Returns the pair restricted to a segment's units."""
         arms = (self.control, self.treated)
         control, treated = (arm.take(np.isin(arm.unit, units)) for arm in arms)
         return replace(self, control=control, treated=treated, segment=segment)
 
     def until(self, moment: int) -> Pair:
-        """The same as it was at a time (UTC µs)."""
+        """Returns the pair restricted to the values known at ``moment`` (UTC µs)."""
         arms = (self.control, self.treated)
         control, treated = (arm.take(arm.known <= moment) for arm in arms)
         return replace(self, control=control, treated=treated)
 
 
 def compare(pairs: Sequence[Pair], spec: ExperimentSpec) -> list[Comparison]:
-    """Compares all pairs together, so that few of the differences found are false."""
+    """Compares all pairs together, controlling the false discovery rate."""
     mixture = mixture_for(spec.units, spec.alpha)
     effects = [_effect_of(pair, spec.shadow) for pair in pairs]
     p_values = [effect.p_value(mixture) for effect in effects if effect is not None]
@@ -118,9 +118,9 @@ def _effect_of(pair: Pair, paired: bool) -> Effect | None:
     """The difference from the control, or None if an arm has too few units."""
     control, treated = pair.control, pair.treated
     if paired:
-        _, one, other = np.intersect1d(control.unit, treated.unit, True, return_indices=True)
-        enough = len(one) >= LEAST
-        return paired_difference(control.value[one], treated.value[other]) if enough else None
+        _, left, right = np.intersect1d(control.unit, treated.unit, True, return_indices=True)
+        enough = len(left) >= LEAST
+        return paired_difference(control.value[left], treated.value[right]) if enough else None
     if min(pair.units) < LEAST:
         return None
     weights = (control.weight, treated.weight)
@@ -133,7 +133,7 @@ def _effect_of(pair: Pair, paired: bool) -> Effect | None:
 
 
 def differed_before(pairs: Sequence[Pair], spec: ExperimentSpec) -> Iterator[Pair]:
-    """The A/A check: pairs that were already apart when both arms had the same version."""
+    """Yields the pairs that already differed before the experiment (an A/A check)."""
     mixture = mixture_for(spec.units, SURE)
     for pair in pairs:
         earlier = replace(pair, control=_earlier(pair.control), treated=_earlier(pair.treated))
@@ -153,11 +153,11 @@ def _earlier(measured: Measured) -> Measured:
 def course(pair: Pair, spec: ExperimentSpec, level: float) -> list[tuple[int, float, float, float]]:
     """The difference and its interval as they were at earlier times (UTC µs)."""
     mixture = mixture_for(spec.units, spec.alpha)
-    known = np.concatenate([pair.control.known, pair.treated.known])
-    if not len(known):
+    times = np.concatenate([pair.control.known, pair.treated.known])
+    if not len(times):
         return []
     points = []
-    for moment in np.unique(np.linspace(known.min(), known.max(), _MOMENTS).astype(np.int64)):
+    for moment in np.unique(np.linspace(times.min(), times.max(), _MOMENTS).astype(np.int64)):
         effect = _effect_of(pair.until(moment), spec.shadow)
         if effect is not None:
             low, high = effect.interval(mixture, level)
@@ -186,28 +186,29 @@ def _judge(pair: Pair, effect: Effect | None, mixture: float, level: float) -> C
 
 def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> Judgement:
     """Judges an arm by its first metric, unless another one got worse."""
-    first, *others = comparisons
-    harmed = [each for each in comparisons if each.verdict == WORSE]
-    if first.low is None:
-        few = " and ".join(f"{n:,}" for n in first.units)
-        text = f"{control} and {arm} have {few} units with {first.metric}, of {LEAST} needed each"
+    primary, *others = comparisons
+    regressions = [each for each in comparisons if each.verdict == WORSE]
+    if primary.low is None:
+        sizes = " and ".join(f"{n:,}" for n in primary.units)
+        text = f"{control} and {arm} have {sizes} units with {primary.metric}"
+        text += f"; each needs {LEAST}"
         return Judgement(arm, OPEN, f"Not enough data yet: {text}.")
-    if first.verdict == OPEN and not harmed:
-        return Judgement(arm, OPEN, f"No difference found yet: with {arm}, {_between(first)}.")
-    if first.verdict == BETTER and not harmed:
+    if primary.verdict == OPEN and not regressions:
+        return Judgement(arm, OPEN, f"No difference found yet: with {arm}, {_between(primary)}.")
+    if primary.verdict == BETTER and not regressions:
         rest = ", and no other metric is known to be worse" if others else ""
-        return Judgement(arm, BETTER, f"{arm} is better: {_between(first)}{rest}.")
-    return Judgement(arm, WORSE, f"{arm} is worse: {'; '.join(map(_between, harmed))}.")
+        return Judgement(arm, BETTER, f"{arm} is better: {_between(primary)}{rest}.")
+    return Judgement(arm, WORSE, f"{arm} is worse: {'; '.join(map(_between, regressions))}.")
 
 
 def _between(comparison: Comparison) -> str:
-    """The interval in words."""
+    """Describes the confidence interval in words."""
     metric, low, high = comparison.metric, comparison.low, comparison.high
     assert low is not None
     assert high is not None
     if low > 0 or high < 0:
         near, far = sorted((abs(low), abs(high)))
-        way = "higher" if low > 0 else "lower"
-        return f"{metric} is {near:.3g} to {far:.3g} {way} than with the control"
-    ends = f"{abs(low):.3g} lower and {high:.3g} higher"
-    return f"{metric} is between {ends} than with the control"
+        direction = "higher" if low > 0 else "lower"
+        return f"{metric} is {near:.3g} to {far:.3g} {direction} than with the control"
+    bounds = f"{abs(low):.3g} lower and {high:.3g} higher"
+    return f"{metric} is between {bounds} than with the control"

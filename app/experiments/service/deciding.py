@@ -1,4 +1,4 @@
-"""Moves the shares of an experiment towards the better arms, or ends it with one of its arms."""
+"""Shifts an experiment's traffic toward the better arms, or ends it with a winner."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ from tondo.features.values.naming import did_you_mean
 
 _WHO = "tondo experiment"
 LEAST_SHARE = 0.05
-"""What every arm keeps of the experiment's units, so that a wrong first impression is corrected."""
+"""The minimum fraction of units per arm, so that misleading early results can be corrected."""
 _DRAWS = 10_000
 
 
 def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExperiment:
-    """Makes the version of an arm the one that the deployment wants, and ends the experiment.
+    """Points the deployment at an arm's version and ends the experiment.
 
-    The version takes over as any other: it has to pass the gates, and is rolled out in stages if
-    the deployment says so. An arm without a version of its own stands for whatever the deployment
-    wants. Raises Conflict if the experiment has not begun, if the gates of its training have held
-    the version, or if somebody else changes the deployment at the same time.
+    Like any other version, it must pass the gates and follows the deployment's rollout stages. An
+    arm without an explicit version leaves the deployment's target unchanged. Raises Conflict if the
+    experiment has not started, the version failed its training gates, or the deployment is modified
+    concurrently.
     """
     if not reason.strip():
-        raise BadInput("a decision needs a reason, for the record", "Add --reason TEXT.")
+        raise BadInput("a decision needs a reason for the audit log", "Add --reason TEXT.")
     with platform.catalog() as catalog:
         stored = catalog.get("Experiment", name)
         spec, position = ExperimentSpec.model_validate(stored.resource.spec), catalog.position()
@@ -48,22 +48,24 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
     if arm not in arms:
         raise BadInput(f"{name} has no arm {arm!r}", did_you_mean(arm, arms, "arms"))
     if not course.began:
-        raise Conflict(f"Experiment/{name} has not begun", f"See why: tondo why Experiment/{name}")
-    place = arms.index(arm)
-    if spec.arms[place].version is None:
+        raise Conflict(
+            f"Experiment/{name} has not started", f"See why: tondo why Experiment/{name}"
+        )
+    index = arms.index(arm)
+    if spec.arms[index].version is None:
         with platform.gallery() as gallery:
             version = gallery.get(served.family, served.reference).version
     else:
-        version = course.versions[place].version
+        version = course.versions[index].version
         why = f"Experiment/{name}: {reason}"
         if isinstance(served.reference, str):
             move_alias(platform, f"{served.family}:{version}", served.reference, why, _WHO)
         elif served.reference != version:
             spec_data = {**deployment.resource.spec, "version": version}
             arguments = apply_arguments([replace(deployment.resource, spec=spec_data)], [])
-            about = {"actor": whoami(), "planned_at": position, "reason": why}
+            metadata = {"actor": whoami(), "planned_at": position, "reason": why}
             with control(platform, _WHO) as commands:
-                commands.ask("apply", {**arguments, **about})
+                commands.ask("apply", {**arguments, **metadata})
     why = f"decided for {arm} (version {version}): {reason}"
     data = {"order": "decide", "experiment": name, "arm": arm, "version": version, "reason": reason}
     with control(platform, _WHO) as commands:
@@ -78,7 +80,7 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
 
 
 def adapt(platform: Platform, name: str) -> AdaptedExperiment:
-    """Gives each arm the share with which it is the best one, judged by the first metric.
+    """Allocates traffic by each arm's probability of being best on the primary metric.
 
     Nothing changes while an arm has few units. Raises Conflict if the assignment is broken.
     """
@@ -96,38 +98,38 @@ def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
         "best": {},
     }
     try:
-        answers = study.exposures(platform.lake())
+        exposures = study.exposures(platform.lake())
     except NotFound:
         if entry_point.is_background:  # an experiment without requests deserves no alert
             return unchanged
         raise
-    broken = why_broken(study, answers, units_by_arm(study, answers))
-    if broken:
-        raise Conflict(broken, f"See tondo experiment report {name}.")
+    problem = why_broken(study, exposures, units_by_arm(study, exposures))
+    if problem:
+        raise Conflict(problem, f"Run: tondo experiment report {name}")
     metric = study.spec.metrics[0]
-    values = measured(platform, study, answers, metric)
+    values = measured(platform, study, exposures, metric)
     if min(len(each.unit) for each in values) < LEAST:
         return unchanged
     means, errors = np.array([mean_of(each.value, each.weight) for each in values]).T
     best = best_probabilities(means if metric.better == "higher" else -means, errors)
-    after = (adapted_shares(best) * sum(shares)).tolist()
+    new_shares = (adapted_shares(best) * sum(shares)).tolist()
     chances = dict(zip(arms, best.tolist(), strict=True))
     why = ", ".join(f"{arm} is best with a probability of {p:.0%}" for arm, p in chances.items())
     with control(platform, "tondo experiment") as commands:
-        about = {"name": name, "shares": after, "why": why, "actor": whoami()}
-        commands.ask("adapt_experiment", about)
-    return {"experiment": name, "shares": dict(zip(arms, after, strict=True)), "best": chances}
+        arguments = {"name": name, "shares": new_shares, "why": why, "actor": whoami()}
+        commands.ask("adapt_experiment", arguments)
+    return {"experiment": name, "shares": dict(zip(arms, new_shares, strict=True)), "best": chances}
 
 
 def best_probabilities(means: Floats, errors: Floats) -> Floats:
-    """How probable it is that each arm has the highest mean: Thompson sampling (1933).
+    """Returns each arm's probability of having the highest mean (Thompson sampling, 1933).
 
-    The means are drawn from normal distributions, which they have after some hundred units.
+    The means are drawn from normal distributions, a good approximation after a few hundred units.
     """
     draws = np.random.default_rng(0).normal(means, errors, (_DRAWS, len(means)))
     return np.bincount(draws.argmax(axis=1), minlength=len(means)) / _DRAWS
 
 
 def adapted_shares(best: Floats) -> Floats:
-    """The arms' parts of the experiment's units, which add up to 1."""
+    """Returns each arm's fraction of the experiment's units. The fractions add up to 1."""
     return LEAST_SHARE + (1 - LEAST_SHARE * len(best)) * best

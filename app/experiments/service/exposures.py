@@ -1,4 +1,4 @@
-"""Who got answers from which arm of an experiment, from the prediction log."""
+"""Reads from the prediction log which units were exposed to which arm."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from tondo.features.values.naming import did_you_mean
 from tondo.serving.arms.split import CURRENT, SHADOW
 
 _BETWEEN = "\x1f"
-"""Separates the values that identify a unit; no text has it."""
+"""Separates the values in a unit's key. This control character does not occur in normal text."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Exposures:
-    """The logged answers of an experiment's arms, in the order of ``logs``.
+    """The logged predictions of an experiment's arms, in the order of ``logs``.
 
-    Each row has its ``unit`` (a place in ``keys``), its ``arm`` and its time ``at`` (UTC µs). Each
-    unit has its ``first`` row and the arm that it was ``assigned`` to, which is -1 if several arms
-    answered it. If shares may change, it is the first one.
+    Each row has a ``unit`` (an index into ``keys``), an ``arm`` and a time ``at`` (UTC µs). Each
+    unit has a ``first`` row and an ``assigned`` arm, which is -1 if several arms served it. If the
+    traffic split can change, the unit's first arm is used instead.
     """
 
     logs: tuple[pa.Table, ...]
@@ -40,11 +40,11 @@ class Exposures:
 
     @property
     def since(self) -> Ints:
-        """The time of each unit's first answer."""
+        """The time of each unit's first exposure."""
         return self.at[self.first]
 
     def column(self, name: str) -> pa.ChunkedArray:
-        """A column that all logs have."""
+        """Returns a column concatenated across all logs."""
         return pa.chunked_array([chunk for log in self.logs for chunk in log.column(name).chunks])
 
 
@@ -55,7 +55,7 @@ def exposures(
     plan: ServicePlan,
     may_change: bool = False,
 ) -> Exposures:
-    """The rows of logs that have a unit. ``arms`` are all that the logs name."""
+    """Builds exposures from the log rows that have a unit. ``arms`` must list every logged arm."""
     keys = [unit_keys(spine_of(log, plan), types) for log in logs]
     logs = [log.filter(pc.is_valid(key)) for log, key in zip(logs, keys, strict=True)]
     coded = pa.concat_arrays([key.drop_null() for key in keys]).dictionary_encode()
@@ -63,24 +63,24 @@ def exposures(
     arm = _joined([pc.index_in(log.column("arm"), pa.array(arms)) for log in logs])
     at = _joined([log.column("at").cast(pa.int64()) for log in logs])
     order = np.lexsort((at, unit))
-    begins = np.unique(unit[order], return_index=True)[1]
-    low, high = (each.reduceat(arm[order], begins) for each in (np.minimum, np.maximum))
-    assigned = arm[order[begins]] if may_change else np.where(low == high, low, -1)
-    return Exposures(tuple(logs), coded.dictionary, unit, arm, at, order[begins], assigned)
+    starts = np.unique(unit[order], return_index=True)[1]
+    low, high = (each.reduceat(arm[order], starts) for each in (np.minimum, np.maximum))
+    assigned = arm[order[starts]] if may_change else np.where(low == high, low, -1)
+    return Exposures(tuple(logs), coded.dictionary, unit, arm, at, order[starts], assigned)
 
 
 def unit_types(by: Sequence[str], plan: ServicePlan) -> dict[str, str]:
     """The columns that identify a unit, with their types. Raises BadInput for an unknown one."""
-    known = {**plan.key_columns, **plan.request_columns}
+    columns = {**plan.key_columns, **plan.request_columns}
     for name in by:
-        if name not in known:
-            hint = did_you_mean(name, known, "keys and request fields")
-            raise BadInput(f"requests for {plan.name} have no {name!r}", hint)
-    return {name: known[name] for name in by or plan.key_columns}
+        if name not in columns:
+            hint = did_you_mean(name, columns, "keys and request fields")
+            raise BadInput(f"requests for {plan.name} have no field {name!r}", hint)
+    return {name: columns[name] for name in by or plan.key_columns}
 
 
 def unit_keys(rows: pa.Table, types: Mapping[str, str]) -> pa.Array:
-    """The unit of each row as one text; null if one of its values is."""
+    """Returns each row's unit key as a string, or null if any of its values is null."""
     typed = (rows.column(name).cast(to_arrow(kind)) for name, kind in types.items())
     texts = [column.cast(pa.string()).combine_chunks() for column in typed]
     return pc.binary_join_element_wise(*texts, _BETWEEN)
@@ -91,10 +91,10 @@ def _joined(columns: Sequence[pa.ChunkedArray]) -> Ints:
 
 
 def scored_by_both(logs: Sequence[pa.Table], version: int) -> list[pa.Table]:
-    """The rows that both the current version and a shadow have scored.
+    """Returns the rows that both the current version and the shadow scored.
 
-    Of a large request, a shadow scores only the first rows. What is known about the request as a
-    whole, such as its time, can then not be compared, and is null.
+    A shadow scores only the first rows of a large request. Request-level values such as latency are
+    then not comparable, and are set to null.
     """
     ids, requests = [request_ids(log) for log in logs], [log.column("request_id") for log in logs]
     current = [pc.equal(log.column("arm"), CURRENT) for log in logs]
@@ -111,12 +111,12 @@ def scored_by_both(logs: Sequence[pa.Table], version: int) -> list[pa.Table]:
 
 
 def _without_totals(log: pa.Table, requests: pa.Array) -> pa.Table:
-    """The log with nulls for what is known of these requests as a whole."""
-    chosen = pc.is_in(log.column("request_id"), requests)
+    """Returns the log with latency and degradation set to null for these requests."""
+    mask = pc.is_in(log.column("request_id"), requests)
     for name in ("latency_us", "degradation"):
-        place, values = log.schema.get_field_index(name), log.column(name)
-        kept = pc.if_else(chosen, pa.scalar(None, values.type), values)
-        log = log.set_column(place, name, kept)
+        index, values = log.schema.get_field_index(name), log.column(name)
+        column = pc.if_else(mask, pa.scalar(None, values.type), values)
+        log = log.set_column(index, name, column)
     return log
 
 

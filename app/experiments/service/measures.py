@@ -24,19 +24,20 @@ OF_LOG: Mapping[str, Callable[[Exposures], Floats]] = {
     "latency_ms": lambda answers: _numbers(answers, "latency_us") / 1_000,
     "degraded": lambda answers: np.sign(_numbers(answers, "degradation")),
 }
-"""What the log says about each answer: its time in ms, and whether it was degraded."""
+"""Metrics read from the prediction log: latency in ms, and whether a response was degraded."""
 
 
 Known = tuple[Answer, Ints, Outcomes]
-"""Rows of the log with a known outcome: their kind of answer, and their places."""
+"""Log rows with a known outcome, as output type, row indices and outcomes."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Measured:
-    """The value of each unit of one arm, in the order of their numbers.
+    """A metric's value for each unit in one arm, ordered by unit number.
 
-    ``before`` has what it was in the same time before the experiment, if that is known. ``known``
-    is when each value was complete (UTC µs). Units have a ``weight`` if the shares have changed.
+    ``before`` holds the values for an equally long period before the experiment, if available.
+    ``known`` is when each value became final (UTC µs). ``weight`` is set if the traffic split
+    changed.
     """
 
     unit: Ints
@@ -45,60 +46,60 @@ class Measured:
     before: Floats | None = None
     weight: Floats | None = None
 
-    def take(self, chosen: npt.NDArray[Any]) -> Measured:
-        """Some of the units, by place or by mask."""
-        before, weight = (v if v is None else v[chosen] for v in (self.before, self.weight))
-        return Measured(self.unit[chosen], self.value[chosen], self.known[chosen], before, weight)
+    def take(self, index: npt.NDArray[Any]) -> Measured:
+        """Selects units by index or mask."""
+        before, weight = (v if v is None else v[index] for v in (self.before, self.weight))
+        return Measured(self.unit[index], self.value[index], self.known[index], before, weight)
 
 
 def formula_of(metric: MetricSpec, kind: str) -> str:
-    """The name of the model's metric. Raises BadInput if answers of this kind do not have it."""
+    """Resolves a model metric's name. Raises BadInput if this output kind does not support it."""
     names = [name for name in OF_MODEL if name in MEASURES[kind]]
     name = names[0] if names and metric.name == QUALITY else metric.name
     if name not in names:
         hint = did_you_mean(name, [*names, *OF_LOG], "metrics without a table")
-        raise BadInput(f"answers of the kind {kind!r} have no {name}", hint)
+        raise BadInput(f"metric {name} is not available for {kind!r} predictions", hint)
     return name
 
 
-def of_log(answers: Exposures, metric: MetricSpec, arm: int, now: int) -> Measured:
-    """The mean of each unit's answers, as far as the log knows it."""
-    rows = (answers.arm == arm) & _followed(answers, metric, now)
-    unit, value = unit_means(answers.unit[rows], OF_LOG[metric.name](answers)[rows])
-    return Measured(unit, value, answers.since[unit] + metric.until_known)
+def of_log(exposures: Exposures, metric: MetricSpec, arm: int, now: int) -> Measured:
+    """Returns each unit's mean of a metric from the prediction log."""
+    rows = (exposures.arm == arm) & _followed(exposures, metric, now)
+    unit, value = unit_means(exposures.unit[rows], OF_LOG[metric.name](exposures)[rows])
+    return Measured(unit, value, exposures.since[unit] + metric.until_known)
 
 
 def of_model(
-    answers: Exposures,
+    exposures: Exposures,
     metric: MetricSpec,
     arm: int,
     now: int,
-    known: Sequence[Known],
+    labeled_rows: Sequence[Known],
 ) -> Measured:
-    """The model's metric on the known outcomes of each unit's answers."""
-    chosen = (answers.arm == arm) & _followed(answers, metric, now)
+    """Computes a model metric for each unit from its predictions with known outcomes."""
+    mask = (exposures.arm == arm) & _followed(exposures, metric, now)
     units, values = [np.empty(0, np.int64)], [np.empty(0)]
-    for answer, places, outcomes in known:
-        mine = np.flatnonzero(chosen[places])
+    for answer, indices, outcomes in labeled_rows:
+        rows = np.flatnonzero(mask[indices])
         formula = MEASURES[answer.kind][formula_of(metric, answer.kind)]
-        mine = mine[np.argsort(answers.unit[places[mine]], kind="stable")]
-        unit, begins = np.unique(answers.unit[places[mine]], return_index=True)
-        parts = np.split(mine, begins[1:]) if len(unit) else []
-        measured = [formula(outcomes.take(part), answer) for part in parts]
+        rows = rows[np.argsort(exposures.unit[indices[rows]], kind="stable")]
+        unit, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
+        parts = np.split(rows, starts[1:]) if len(unit) else []
+        scores = [formula(outcomes.take(part), answer) for part in parts]
         units.append(unit)
-        values.append(np.array([np.nan if v is None else v for v in measured]))
+        values.append(np.array([np.nan if v is None else v for v in scores]))
     unit, value = unit_means(np.concatenate(units), np.concatenate(values))
-    return Measured(unit, value, answers.since[unit] + metric.until_known)
+    return Measured(unit, value, exposures.since[unit] + metric.until_known)
 
 
 def of_table(
-    answers: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str], now: int
+    exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str], now: int
 ) -> Measured:
-    """What a table of the lake says about each unit, after its first answer and before it."""
-    unit, at, values = _events(answers, metric, lake, types)
-    ends = answers.since + metric.within
+    """Computes each unit's metric from a lake table, before and after its first exposure."""
+    unit, at, values = _events(exposures, metric, lake, types)
+    ends = exposures.since + metric.within
     complete = np.flatnonzero(ends <= now)
-    age = at - answers.since[unit]
+    age = at - exposures.since[unit]
     value, before = (
         _per_unit(metric, unit[rows], values[rows], len(ends))[complete]
         for rows in ((age >= 0) & (age < metric.within), (age < 0) & (age >= -metric.within))
@@ -107,7 +108,7 @@ def of_table(
 
 
 def _events(
-    answers: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str]
+    exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str]
 ) -> tuple[Ints, Ints, Floats]:
     """The unit, time and value of each row about a unit of the experiment."""
     names = lake.describe(metric.table).schema.names
@@ -116,9 +117,9 @@ def _events(
         if name not in names:
             what = f"{metric.table} has no column {name!r}, which {metric.name} needs"
             raise BadInput(what, did_you_mean(name, names, "columns"))
-    since = int(answers.since.min()) - metric.within
+    since = int(exposures.since.min()) - metric.within
     rows = lake.scan(metric.table, columns=columns, where=[Condition(metric.time, ">=", since)])
-    unit = pc.index_in(unit_keys(rows, types), answers.keys)
+    unit = pc.index_in(unit_keys(rows, types), exposures.keys)
     rows, unit = rows.filter(pc.is_valid(unit)), unit.drop_null()
     values = np.ones(rows.num_rows)
     if metric.column:
@@ -128,8 +129,8 @@ def _events(
 
 
 def _per_unit(metric: MetricSpec, unit: Ints, values: Floats, units: int) -> Floats:
-    known = ~np.isnan(values)
-    unit, values = unit[known], values[known]
+    is_valid = ~np.isnan(values)
+    unit, values = unit[is_valid], values[is_valid]
     rows = np.bincount(unit, minlength=units).astype(np.float64)
     if metric.per_unit == "any":
         return (rows > 0).astype(np.float64)
@@ -139,11 +140,11 @@ def _per_unit(metric: MetricSpec, unit: Ints, values: Floats, units: int) -> Flo
     return np.where(rows > 0, total / np.maximum(rows, 1), np.nan)
 
 
-def _followed(answers: Exposures, metric: MetricSpec, now: int) -> npt.NDArray[np.bool_]:
-    """Whether a row counts: its unit has been followed to the end, and it belongs to that time."""
-    since = answers.since[answers.unit]
-    return (answers.at < since + metric.within) & (since + metric.until_known <= now)
+def _followed(exposures: Exposures, metric: MetricSpec, now: int) -> npt.NDArray[np.bool_]:
+    """Returns a mask of the rows that fall in their unit's completed observation window."""
+    since = exposures.since[exposures.unit]
+    return (exposures.at < since + metric.within) & (since + metric.until_known <= now)
 
 
-def _numbers(answers: Exposures, column: str) -> Floats:
-    return np.asarray(answers.column(column), dtype=np.float64)
+def _numbers(exposures: Exposures, column: str) -> Floats:
+    return np.asarray(exposures.column(column), dtype=np.float64)

@@ -1,4 +1,4 @@
-"""The report of an experiment as one HTML page that needs nothing else."""
+"""Renders an experiment report as a self-contained HTML page."""
 
 from __future__ import annotations
 
@@ -21,43 +21,45 @@ class _ComparisonWithBar(ArmComparison):
 
 
 def write_report(path: Path, report: ExperimentReport) -> Path:
-    """Writes the page of a report."""
+    """Writes a report as HTML and returns the path."""
     path.write_text(report_page(report), encoding="utf-8")
     return path
 
 
 def report_page(report: ExperimentReport) -> str:
-    """The page of a report as HTML."""
-    first = report["metrics"][0]["metric"] if report["metrics"] else ""
+    """Renders a report as HTML."""
+    primary = report["metrics"][0]["metric"] if report["metrics"] else ""
     page = {
         **report,
         "looks": _LOOKS,
         "rows": list(_with_bars(report["metrics"])),
         "segment_rows": list(_with_bars(report["segments"])),
-        "charts": list(_charts(report, first)),
+        "charts": list(_charts(report, primary)),
     }
     return template(Path(__file__).with_name("page.html")).render(page)
 
 
-def _with_bars(compared: Sequence[ArmComparison]) -> Iterator[ArmComparison | _ComparisonWithBar]:
-    """Comparisons with the place of their interval in per cent; the middle is no difference."""
-    reach: dict[str, float] = {}
-    for each in compared:
-        if each["low"] is not None and each["high"] is not None:
-            most = max(abs(each["low"]), abs(each["high"]))
-            reach[each["metric"]] = max(reach.get(each["metric"], 0.0), most)
-    for each in compared:
-        most = reach.get(each["metric"], 0.0)
-        if each["low"] is None or each["high"] is None or not most:
-            yield each
+def _with_bars(
+    comparisons: Sequence[ArmComparison],
+) -> Iterator[ArmComparison | _ComparisonWithBar]:
+    """Adds each interval's bar position in percent, where 50 means no difference."""
+    extents: dict[str, float] = {}
+    for row in comparisons:
+        if row["low"] is not None and row["high"] is not None:
+            extent = max(abs(row["low"]), abs(row["high"]))
+            extents[row["metric"]] = max(extents.get(row["metric"], 0.0), extent)
+    for row in comparisons:
+        extent = extents.get(row["metric"], 0.0)
+        if row["low"] is None or row["high"] is None or not extent:
+            yield row
             continue
-        left, right = (round(50 + 48 * end / most, 1) for end in (each["low"], each["high"]))
-        bar: _ComparisonWithBar = {**each, "left": left, "width": max(0.5, round(right - left, 1))}
+        left, right = (round(50 + 48 * end / extent, 1) for end in (row["low"], row["high"]))
+        bar: _ComparisonWithBar = {**row, "left": left, "width": max(0.5, round(right - left, 1))}
         yield bar
 
 
 def _charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
-    """How the difference in the first metric became clearer with time."""
+    """Yields a chart per arm of the difference in the primary metric over time."""
     start = read_moment(report["from"])
     for arm, course in report["course"].items():
         if len(course) < 2:
@@ -67,11 +69,11 @@ def _charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
         middle, low, high = ([*zip(days, values, strict=True)] for values in columns)
         yield Chart(
             f"{metric}: {arm} compared with the control",
-            Axis("days since the first answer", 0.0, days[-1]),
+            Axis("days since the first prediction", 0.0, days[-1]),
             axis_of("difference", [0.0, *(y for _, y in low), *(y for _, y in high)]),
             [
                 Series("difference", middle),
                 Series("confidence interval", [*low, *reversed(high)], "reference"),
             ],
-            "There is a difference once the dashed lines leave out zero, however often one looks.",
+            "The difference is significant once the dashed interval excludes zero.",
         )

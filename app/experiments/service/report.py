@@ -1,4 +1,4 @@
-"""The report of an experiment: whether it can be trusted, and which arm is better."""
+"""Builds an experiment report: validates the assignment and compares the arms."""
 
 from __future__ import annotations
 
@@ -50,89 +50,91 @@ def report(
     """Checks the assignment, and compares the arms if it is sound.
 
     Uses the data until a time (UTC µs), by default now. ``segment`` is a key or request field whose
-    most frequent values are compared as well. Raises NotFound if there are no answers yet.
+    most frequent values are compared as well. Raises NotFound if nothing is logged yet.
     """
     study = study_of(platform, name, until)
     types = unit_types([segment], study.plan) if segment else {}
     advance("read the prediction log", 0, 3)
-    answers = study.exposures(platform.lake())
-    units = units_by_arm(study, answers)
-    broken = why_broken(study, answers, units)
+    exposures = study.exposures(platform.lake())
+    units = units_by_arm(study, exposures)
+    problem = why_broken(study, exposures, units)
     pairs: list[Pair] = []
-    if not broken:
+    if not problem:
         advance("measure", 1, 3)
-        pairs = list(_pairs(platform, study, answers))
+        pairs = list(_pairs(platform, study, exposures))
         # The A/A check: arms that were not alike before the experiment.
-        apart = [f"{p.metric.name} of {p.arm}" for p in differed_before(pairs, study.spec)]
-        if apart:
-            names = f"{' and '.join(apart)} already differed from {study.control}"
-            broken = f"The assignment is broken: {names} before the experiment."
+        imbalances = [f"{p.metric.name} of {p.arm}" for p in differed_before(pairs, study.spec)]
+        if imbalances:
+            names = f"{' and '.join(imbalances)} already differed from {study.control}"
+            problem = f"The assignment is broken: {names} before the experiment."
     result: ExperimentReport = {
         "experiment": name,
         "model": study.spec.model,
-        "from": written(int(answers.at.min())),
+        "from": written(int(exposures.at.min())),
         "until": written(study.now),
-        "arms": list(_arms(study, answers, units)),
-        "sampleRatio": ratio_of(study, answers, units),
+        "arms": list(_arms(study, exposures, units)),
+        "sampleRatio": ratio_of(study, exposures, units),
         "decisions": [],
         "metrics": [],
         "segments": [],
         "course": {},
     }
-    if broken:
-        result["decisions"] = [Judgement(arm, BROKEN, broken).data() for arm in study.others]
+    if problem:
+        result["decisions"] = [Judgement(arm, BROKEN, problem).data() for arm in study.others]
         return result
     advance("compare", 2, 3)
-    parts = _segments(study, answers, types) if segment else ()
+    parts = _segments(study, exposures, types) if segment else ()
     return _with_comparisons(result, study, pairs, list(parts))
 
 
-def _arms(study: Study, answers: Exposures, units: Sequence[int]) -> Iterator[ExperimentArm]:
-    version = np.asarray(answers.column("version"), dtype=np.int64)
+def _arms(study: Study, exposures: Exposures, units: Sequence[int]) -> Iterator[ExperimentArm]:
+    version = np.asarray(exposures.column("version"), dtype=np.int64)
     shares = study.course.shares(study.spec)[-1][1]
-    for place, (arm, share) in enumerate(zip(study.spec.arms, shares, strict=True)):
-        versions = np.unique(version[answers.arm == place]).tolist()
-        yield {"arm": arm.name, "versions": versions, "units": units[place], "share": share}
+    for index, (arm, share) in enumerate(zip(study.spec.arms, shares, strict=True)):
+        versions = np.unique(version[exposures.arm == index]).tolist()
+        yield {"arm": arm.name, "versions": versions, "units": units[index], "share": share}
 
 
-def _pairs(platform: Platform, study: Study, answers: Exposures) -> Iterator[Pair]:
+def _pairs(platform: Platform, study: Study, exposures: Exposures) -> Iterator[Pair]:
     """The values of each metric in each arm, beside those of the control."""
     for metric in study.spec.metrics:
-        control, *others = measured(platform, study, answers, metric)
+        control, *others = measured(platform, study, exposures, metric)
         for arm, treated in zip(study.others, others, strict=True):
             yield Pair(metric, arm, control, treated)
 
 
 def measured(
-    platform: Platform, study: Study, answers: Exposures, metric: MetricSpec
+    platform: Platform, study: Study, exposures: Exposures, metric: MetricSpec
 ) -> list[Measured]:
-    """The values in each arm, without units that several arms answered or may have answered."""
+    """Returns a metric's values per arm, omitting units that may have seen several arms."""
     arms = range(len(study.spec.arms))
     if metric.table:
-        values = [of_table(answers, metric, platform.lake(), study.types, study.now)] * len(arms)
+        values = [of_table(exposures, metric, platform.lake(), study.types, study.now)] * len(arms)
     elif metric.name in OF_LOG:
-        values = [of_log(answers, metric, arm, study.now) for arm in arms]
+        values = [of_log(exposures, metric, arm, study.now) for arm in arms]
     else:
-        known = list(_known(platform, study, answers, metric.within))
-        values = [of_model(answers, metric, arm, study.now, known) for arm in arms]
+        outcomes = list(_known(platform, study, exposures, metric.within))
+        values = [of_model(exposures, metric, arm, study.now, outcomes) for arm in arms]
     if study.spec.shadow:
         return values
-    owned = [each.take(answers.assigned[each.unit] == arm) for arm, each in enumerate(values)]
+    by_arm = [each.take(exposures.assigned[each.unit] == arm) for arm, each in enumerate(values)]
     if not study.course.adapted:
-        return owned
-    kept = [each.take(study.keeps_arms(answers.since[each.unit], each.known)) for each in owned]
-    shares = study.shares(answers.since)
-    return [replace(each, weight=1 / shares[each.unit, arm]) for arm, each in enumerate(kept)]
+        return by_arm
+    stable = [
+        each.take(study.keeps_arms(exposures.since[each.unit], each.known)) for each in by_arm
+    ]
+    shares = study.shares(exposures.since)
+    return [replace(each, weight=1 / shares[each.unit, arm]) for arm, each in enumerate(stable)]
 
 
-def _known(platform: Platform, study: Study, answers: Exposures, within: int) -> Iterator[Known]:
-    """The rows with a known outcome, by their places in all logs together."""
+def _known(platform: Platform, study: Study, exposures: Exposures, within: int) -> Iterator[Known]:
+    """Yields the rows with a known outcome, indexed across all logs."""
     assert study.model is not None
-    before = 0
-    for log in answers.logs:
-        for answer, places, rows in known_outcomes(platform, study.model, study.plan, log, within):
-            yield answer, places + before, rows
-        before += log.num_rows
+    offset = 0
+    for log in exposures.logs:
+        for answer, indices, rows in known_outcomes(platform, study.model, study.plan, log, within):
+            yield answer, indices + offset, rows
+        offset += log.num_rows
 
 
 def _with_comparisons(
@@ -155,41 +157,43 @@ def _with_comparisons(
 
 
 def _segments(
-    study: Study, answers: Exposures, types: dict[str, str]
+    study: Study, exposures: Exposures, types: dict[str, str]
 ) -> Iterator[tuple[str, Ints]]:
-    """The units by the value in their first request, the largest groups first."""
+    """Groups units by a field's value in their first request, largest group first."""
     (name,) = types
-    values = pa.concat_arrays([unit_keys(spine_of(log, study.plan), types) for log in answers.logs])
-    coded = values.take(pa.array(answers.first)).dictionary_encode()
-    place = np.asarray(coded.indices.fill_null(-1), dtype=np.int64)
-    count = np.bincount(place[place >= 0], minlength=len(coded.dictionary))
-    for each in np.argsort(-count, kind="stable")[:_MOST_SEGMENTS].tolist():
-        yield f"{name}={coded.dictionary[each]}", np.flatnonzero(place == each)
+    values = pa.concat_arrays(
+        [unit_keys(spine_of(log, study.plan), types) for log in exposures.logs]
+    )
+    coded = values.take(pa.array(exposures.first)).dictionary_encode()
+    codes = np.asarray(coded.indices.fill_null(-1), dtype=np.int64)
+    count = np.bincount(codes[codes >= 0], minlength=len(coded.dictionary))
+    for code in np.argsort(-count, kind="stable")[:_MOST_SEGMENTS].tolist():
+        yield f"{name}={coded.dictionary[code]}", np.flatnonzero(codes == code)
 
 
-def units_by_arm(study: Study, answers: Exposures) -> list[int]:
-    """How many units each arm answered, without those that several did."""
+def units_by_arm(study: Study, exposures: Exposures) -> list[int]:
+    """Counts the units in each arm, omitting units that saw several arms."""
     if study.spec.shadow:
-        return [len(answers.keys)] * 2
-    arms = answers.assigned[answers.assigned >= 0]
+        return [len(exposures.keys)] * 2
+    arms = exposures.assigned[exposures.assigned >= 0]
     return [int(count) for count in np.bincount(arms, minlength=len(study.spec.arms))]
 
 
-def ratio_of(study: Study, answers: Exposures, units: Sequence[int]) -> float | None:
+def ratio_of(study: Study, exposures: Exposures, units: Sequence[int]) -> float | None:
     """The p-value of the sample ratio; a shadow has none."""
     if study.spec.shadow:
         return None
-    return sample_ratio(units, study.shares(answers.since).sum(axis=0).tolist())
+    return sample_ratio(units, study.shares(exposures.since).sum(axis=0).tolist())
 
 
-def why_broken(study: Study, answers: Exposures, units: Sequence[int]) -> str:
-    """Why the arms cannot be compared, or nothing."""
-    ratio = ratio_of(study, answers, units)
+def why_broken(study: Study, exposures: Exposures, units: Sequence[int]) -> str:
+    """Returns why the arms cannot be compared, or "" if they can."""
+    ratio = ratio_of(study, exposures, units)
     if ratio is None:
         return ""
-    mixed = float(np.mean(answers.assigned < 0))
+    mixed = float(np.mean(exposures.assigned < 0))
     if mixed > _MOST_MIXED:
-        return f"The assignment is broken: several arms answered {mixed:.1%} of the units."
+        return f"The assignment is broken: several arms served {mixed:.1%} of the units."
     if ratio < BROKEN_BELOW:
         arms = zip(study.spec.arms, units, strict=True)
         counts = ", ".join(f"{arm.name} has {count:,} units" for arm, count in arms)

@@ -36,7 +36,7 @@ _LOGGED = (
 
 @dataclass(frozen=True, slots=True)
 class Study:
-    """An experiment, the features of its model, its period, and until when to look at it.
+    """An experiment with its model's feature plan, its history, and the analysis cutoff ``now``.
 
     Times are UTC µs. The ``model`` is known if a metric needs it.
     """
@@ -65,10 +65,10 @@ class Study:
         return unit_types(self.spec.by, self.plan)
 
     def shares(self, since: Ints) -> Floats:
-        """The share that each arm had at the time of each unit's first answer."""
+        """Returns each arm's traffic share at each unit's first exposure."""
         times, shares = zip(*self.course.shares(self.spec), strict=True)
-        place = np.searchsorted(np.array(times), since, side="right") - 1
-        return np.array(shares)[np.maximum(place, 0)]
+        index = np.searchsorted(np.array(times), since, side="right") - 1
+        return np.array(shares)[np.maximum(index, 0)]
 
     def keeps_arms(self, since: Ints, until: Ints) -> npt.NDArray[np.bool_]:
         """Whether the shares stayed the same between two times. If not, units changed their arm."""
@@ -77,7 +77,7 @@ class Study:
         return np.asarray(before == np.searchsorted(changes, until))
 
     def exposures(self, lake: Lake) -> Exposures:
-        """The answers in the prediction log. Raises NotFound if there are none yet."""
+        """Reads the exposures from the prediction log. Raises NotFound if there are none yet."""
         arms, ends = labels_of(self.name, self.spec), (self.spec.stop, self.course.ended, self.now)
         where = [
             Condition("at", ">=", max(self.spec.start or 0, self.course.began)),
@@ -113,7 +113,7 @@ def study_of(platform: Platform, name: str, until: int | None) -> Study:
     model = own_model(platform, model_file(platform, served.family)) if needs_model else None
     kind = EMBEDDING if served.part else model.answer_kind if model else ""
     metrics = tuple(_complete(metric, times, kind) for metric in spec.metrics)
-    if served.part:  # what requests for it read, only its package says
+    if served.part:  # a part's feature plan is stored only in its package
         digest = course.versions[0].digest
         plan = load_package(platform.artifacts().path(digest), digest).plan
     else:
@@ -131,15 +131,15 @@ def study_of(platform: Platform, name: str, until: int | None) -> Study:
 
 def _nothing_yet(name: str) -> NotFound:
     return NotFound(
-        f"the log has no answers of Experiment/{name} yet",
-        f"See whether it runs: tondo why Experiment/{name}",
+        f"no predictions have been logged for Experiment/{name} yet",
+        f"Check that it is running: tondo why Experiment/{name}",
     )
 
 
 def _complete(metric: MetricSpec, times: Mapping[str, str], kind: str) -> MetricSpec:
-    """The metric with the time column of its table, or with the better direction of others.
+    """Fills in a table metric's time column, or whether higher is better for other metrics.
 
-    ``kind`` is that of the model's answers.
+    ``kind`` is the model's output kind.
     """
     if not metric.table:
         name = metric.name if metric.name in OF_LOG else formula_of(metric, kind)
@@ -148,7 +148,7 @@ def _complete(metric: MetricSpec, times: Mapping[str, str], kind: str) -> Metric
         return metric
     if metric.table not in times:
         raise BadInput(
-            f"no source says which column of {metric.table} has the time",
-            f"Set time in the metric {metric.name!r}.",
+            f"no source defines the time column of table {metric.table}",
+            f"Set 'time' in the metric {metric.name!r}.",
         )
     return metric.model_copy(update={"time": times[metric.table]})

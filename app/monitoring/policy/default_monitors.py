@@ -1,4 +1,4 @@
-"""The default monitors of deployed models that have none: pure functions."""
+"""Pure functions that give each unmonitored deployed model a default monitor."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ def default_name(deployment: str) -> str:
 def monitors_to_change(
     deployments: Iterable[Resource], monitors: Sequence[Stored]
 ) -> list[Put | Delete]:
-    """Keeps one default monitor for each version or alias of a family that is deployed.
+    """Returns the changes that leave one default monitor per deployed version or alias.
 
-    They compare what replicas have counted, which costs next to nothing. A declared monitor watches
-    the champion, and so replaces only that default.
+    Default monitors use the replicas' histograms, so they are cheap. A declared monitor watches the
+    champion, and replaces only the champion's default monitor.
     """
     declared = {
         (m.resource.spec["family"], CHAMPION)
@@ -36,21 +36,21 @@ def monitors_to_change(
         if not is_default_monitor(m.resource)
     }
     defaults = {m.resource.name: m for m in monitors if is_default_monitor(m.resource)}
-    taken = {m.resource.name for m in monitors} - defaults.keys()
-    chosen: dict[tuple[str, int | str], Resource] = {}
-    # Of several deployments, one that has a monitor keeps it.
+    used_names = {m.resource.name for m in monitors} - defaults.keys()
+    by_version: dict[tuple[str, int | str], Resource] = {}
+    # If several deployments serve the same version, prefer the one that already has a monitor.
     for deployment in sorted(deployments, key=lambda each: default_name(each.name) in defaults):
         spec = DeploymentSpec.model_validate(deployment.spec)
-        served = spec.family, spec.reference
-        if served not in declared and default_name(deployment.name) not in taken:
-            chosen[served] = deployment
-    wanted = {default_name(deployment.name): deployment for deployment in chosen.values()}
+        key = spec.family, spec.reference
+        if key not in declared and default_name(deployment.name) not in used_names:
+            by_version[key] = deployment
+    targets = {default_name(deployment.name): deployment for deployment in by_version.values()}
     changes: list[Put | Delete] = [
         Delete("Monitor", name, stored.version)
         for name, stored in defaults.items()
-        if name not in wanted or wanted[name].spec["family"] != stored.resource.spec["family"]
+        if name not in targets or targets[name].spec["family"] != stored.resource.spec["family"]
     ]
-    for name, deployment in wanted.items():
+    for name, deployment in targets.items():
         if name not in defaults:
             fields = {"family": deployment.spec["family"], "rows": "served"}
             monitor = make(

@@ -1,4 +1,4 @@
-"""How well a model is looked after, judged by evidence: pure functions."""
+"""Pure functions that assess how well a model is maintained."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tondo.features.durations import DAY
 from tondo.training.gallery import ModelVersion
 
 _RECENT = 30 * DAY
-"""How old a comparison of served features may be."""
+"""The maximum age of a consistency check of served features."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deployed:
-    """What is known of a deployment: its tier, its safeguards, and how it does.
+    """A deployment's tier, safeguards and monitoring results.
 
     ``monitors`` has the phase of each monitor of its family. ``checked`` is when its features were
     last compared with the lake (UTC µs), and how many values differed. ``spent`` is the used share
@@ -33,7 +33,7 @@ class Deployed:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """Whether one thing about a model is as it should be, and what to do if not."""
+    """The result of one model health check, with a hint for fixing a failure."""
 
     about: str
     is_good: bool
@@ -41,32 +41,36 @@ class Finding:
     hint: str = ""
 
     def data(self) -> ModelHealthFinding:
-        """As JSON-able data."""
+        """Returns the finding as JSON-serializable data."""
         return {"about": self.about, "good": self.is_good, "what": self.what, "hint": self.hint}
 
 
 def score(findings: Sequence[Finding]) -> float:
-    """The share of what is good."""
+    """Returns the fraction of checks that passed."""
     return round(sum(finding.is_good for finding in findings) / len(findings), 2)
 
 
 def examine(
     version: ModelVersion, owner: str, held: str, is_rebuildable: bool, now: int
 ) -> Iterator[Finding]:
-    """What a version itself shows; ``held`` is why its gates held it, if they did."""
+    """Yields the findings for a model version. ``held`` is why it failed its gates, if it did."""
     yield Finding("owner", bool(owner), owner or "it has no owner", "Set the owner of its project.")
     primary, name = version.primary, version.primary_metric
     text = "it has no test metric" if primary is None else f"{name} {primary:.4g} on test rows"
     yield Finding("evaluation", primary is not None, text, "Train it with a test period.")
-    passed = held or "it passed the gates of its training"
+    passed = held or "it passed its training gates"
     yield Finding("gates", not held, passed, "Train a better version.")
     if not version.lineage.origin:
         lineage = version.lineage
         is_clean = bool(lineage.commit) and not lineage.dirty
-        lacks = "its training set is gone" if is_clean else "it was trained on uncommitted code"
+        problem = (
+            "its training set was deleted" if is_clean else "it was trained on uncommitted code"
+        )
         is_good = is_clean and is_rebuildable
-        can = f"commit {lineage.commit[:12]} and its training set are there"
-        yield Finding("origin", is_good, can if is_good else lacks, "Commit, and train it again.")
+        summary = f"commit {lineage.commit[:12]} and its training set are available"
+        yield Finding(
+            "origin", is_good, summary if is_good else problem, "Commit the code and retrain."
+        )
     if version.expires_at is not None:
         is_valid = version.expires_at > now
         text = "it has not expired" if is_valid else "it has expired"
@@ -74,21 +78,25 @@ def examine(
 
 
 def examine_use(deployed: Deployed, family: str, service: str, now: int) -> Iterator[Finding]:
-    """What its deployment shows."""
+    """Yields the findings for a model's deployment."""
     phases = deployed.monitors
     bad = ", ".join(f"Monitor/{n} is {p}" for n, p in phases.items() if p in ("Drifted", "Stale"))
-    unseen = ", ".join(f"Monitor/{n} was not checked" for n, p in phases.items() if p != "Steady")
+    unchecked = ", ".join(
+        f"Monitor/{n} was not checked" for n, p in phases.items() if p != "Steady"
+    )
     if not phases:
-        yield Finding("drift", False, "no monitor watches it", f"Add a Monitor of {family}.")
+        yield Finding("drift", False, "no monitor watches it", f"Add a Monitor for {family}.")
     else:
-        yield Finding("drift", not (bad or unseen), bad or unseen or "no drift", "Run tondo why.")
+        yield Finding(
+            "drift", not (bad or unchecked), bad or unchecked or "no drift", "Run tondo why."
+        )
     at, different = deployed.checked or (0, 0)
     is_recent = at >= now - _RECENT
-    text = f"{different} served features differed" if different else "served features are right"
+    text = f"{different} served features differed" if different else "served features are correct"
     yield Finding(
         "features",
         is_recent and not different,
-        text if is_recent else "its served features were not compared for 30 days",
+        text if is_recent else "its served features have not been checked in the last 30 days",
         f"Run tondo features check {service}",
     )
     if deployed.spent is not None:
@@ -96,7 +104,9 @@ def examine_use(deployed: Deployed, family: str, service: str, now: int) -> Iter
         text = f"{left:.0%} of the error budget is left"
         yield Finding("promise", left > 0, text, "Run tondo slo.")
     if deployed.tier in FROZEN_TIERS:
-        lacks = {"rollout": deployed.has_rollout, "fallback": deployed.has_fallback}
-        missing = " and no ".join(name for name, is_set in lacks.items() if not is_set)
+        safeguards = {"rollout": deployed.has_rollout, "fallback": deployed.has_fallback}
+        missing = " and no ".join(name for name, is_set in safeguards.items() if not is_set)
         text = f"it has no {missing}" if missing else "it has a rollout and a fallback"
-        yield Finding("safeguards", not missing, text, "Set them in its deployment.")
+        yield Finding(
+            "safeguards", not missing, text, "Set a rollout and a fallback in the deployment."
+        )

@@ -13,7 +13,7 @@ WATCHING, ACTED, WAITED = "Watching", "Acted", "Waited"
 
 @dataclass(frozen=True, slots=True)
 class DriftEvidence:
-    """What a monitor found: how many columns it compared, and which of them drifted.
+    """The number of columns that a monitor compared, and the columns that drifted.
 
     ``stale`` are the sources without recent events.
     """
@@ -81,17 +81,18 @@ def decide(
 
 
 def too_early(history: Sequence[int], policy: RetrainingPolicy, now: int) -> str:
-    """Why it is too early to act again, given when that was done (UTC µs); empty if it is not.
+    """Returns why the cooldown or budget blocks another action, or "" if neither does.
 
-    Times of days to come are from before the clock was set back, and do not count.
+    ``history`` holds the times of earlier actions (UTC µs). Times over a day in the future are
+    ignored, since they mean that the clock was set back.
     """
     history = [at for at in history if at <= now + days(1)]
     last = max(history, default=None)
     if last is not None and now - last < policy.cool_down:
         ago, left = (now - last) / HOUR, (policy.cool_down - (now - last)) / HOUR
-        return f"the last time was {ago:.1f} h ago: cooling down for another {left:.1f} h"
+        return f"the last action was {ago:.1f} h ago: cooling down for another {left:.1f} h"
     recent = sum(1 for at in history if now - at < policy.window)
     if recent >= policy.budget:
         window = f"{policy.window / DAY:.0f} d"
-        return f"{recent} times in {window} have used up the budget of {policy.budget}"
+        return f"{recent} actions in {window} have used up the budget of {policy.budget}"
     return ""

@@ -68,7 +68,7 @@ class RecordedDriftCheck(DriftCheck):
 
 
 class DriftRuleDecision(TypedDict):
-    """What a rule decides after a drift check: ``Retrain`` or ``Hold``."""
+    """A rule's decision after a drift check: ``Retrain`` or ``Hold``."""
 
     decision: str
     why: str

@@ -86,7 +86,7 @@ class LoggedPrediction(_LoggedRequest):
 
 
 class PredictionRecord(_LoggedRequest):
-    """A logged request, with the model that answered it and the features that it read."""
+    """A logged request, with the model that served it and the features that it read."""
 
     service: str
     arm: str

@@ -1,4 +1,4 @@
-"""Checks monitors, keeps what they found, and starts what their rules decide."""
+"""Runs monitor checks, stores the results, and starts the runs that their rules trigger."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from tondo.features.system.progress import Advance
 Train = Callable[[RunRequest], None]
 DRIFTED, STEADY, STALE, UNKNOWN = "Drifted", "Steady", "Stale", "Unknown"
 _KEPT = 60
-"""The number of checks that are kept of each monitor."""
+"""The number of check results retained per monitor."""
 _WHO = "tondo monitor"
 
 
@@ -43,7 +43,7 @@ def check_monitor(
 ) -> MonitorCheck:
     """Compares the monitor's window before ``end`` (UTC µs) with a version's training data.
 
-    With ``acts``, records the result, and starts a run if a rule decides so.
+    With ``acts``, records the result, and starts a run if a rule triggers one.
     """
     with platform.catalog() as catalog:
         monitor = catalog.get("Monitor", name)
@@ -52,7 +52,7 @@ def check_monitor(
         result = check_drift(platform, name, (end - spec.window, end), advance)
         decisions = decide_by(platform, result)
     except Exception as error:
-        if acts:  # else only the log of its job would say it
+        if acts:  # otherwise the failure would appear only in the job's log
             failures = int(before.get("failures") or 0) + 1
             with control(platform, _WHO) as commands:
                 record_failure(
@@ -73,7 +73,7 @@ def _act_on(
     decisions: Mapping[str, Decision],
     before: Mapping[str, Any],
 ) -> str:
-    """Records the drift, and starts a run if a rule decides so; returns its id.
+    """Records the drift, and starts a run if a rule triggers one; returns its id.
 
     ``before`` is the detail of the monitor's status until now.
     """
@@ -87,7 +87,7 @@ def _act_on(
         with control(platform, _WHO) as commands:
             record_found(commands, result, run, platform.clock.now(), alert, decisions)
 
-    record("", alert)  # drift is on record even if its run cannot start
+    record("", alert)  # record the drift even if its run cannot start
     try:
         run = act(result, decisions, partial(begin, platform))
     except Exception as error:
@@ -119,9 +119,9 @@ def _unconfirmed(earlier: Sequence[RecordedDriftCheck], result: DriftResult) -> 
 
 
 def act(result: DriftResult, decisions: Mapping[str, Decision], train: Train) -> str:
-    """Starts a run if a rule asks for one; returns its name, or nothing.
+    """Starts a run if a rule requests one, and returns its name or "".
 
-    One run answers all rules: the others would learn the same from the same data.
+    One run satisfies all rules, since further runs would train on the same data.
     """
     for rule, decision in decisions.items():
         if isinstance(decision, Retrain):
@@ -134,7 +134,7 @@ def act(result: DriftResult, decisions: Mapping[str, Decision], train: Train) ->
 
 
 def alert_of(result: DriftResult, decisions: Mapping[str, Decision]) -> str:
-    """What people should be told, if anything. A monitor without rules reports every drift."""
+    """Returns the alert message, or "". A monitor without rules alerts on any drift."""
     evidence = result.evidence
     has_alert = any(isinstance(each, Hold) and each.alert for each in decisions.values())
     if not (has_alert if decisions else evidence.stale or evidence.drifted):
@@ -160,7 +160,7 @@ def record_found(
     drifted = Condition(DRIFTED, phase == DRIFTED, phase, result.text)
     if phase == STALE:
         sources = ", ".join(result.evidence.stale)
-        late = f"no recent events from {sources}, so what drifted may only be missing"
+        late = f"no recent events from {sources}, so the drift may be caused by missing data"
         check = f"check what loads {sources}: an ingest, or the workers in tondo status"
         drifted = replace(drifted, message=f"{late}. {result.text}", operator_message=check)
     detail = {"at": now, "rows": result.rows, "version": result.version, "run": run or None}
@@ -174,7 +174,7 @@ def record_found(
 
 
 def record_failure(commands: Control, monitor: str, why: str, now: int, failures: int = 1) -> None:
-    """Records that a monitor could not be checked, so many times in a row. Its alert stays."""
+    """Records a failed check and the consecutive failure count. Any alert stays open."""
     detail = {"at": now, "problem": why, "failures": failures}
     status = Status(0, UNKNOWN, (Condition(DRIFTED, False, UNKNOWN, why),), detail)
     commands.ask("record_check", {"name": monitor, "status": status_data(status), "rules": None})
@@ -189,7 +189,7 @@ def _phase(result: DriftResult) -> str:
 
 
 def keep_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
-    """Adds the result of a check to those of its monitor, with the drift that it left open."""
+    """Appends a result to the monitor's history, with any drift that it could not confirm."""
     data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed)}
     if not unconfirmed:
         del data["unconfirmed"]
@@ -199,7 +199,7 @@ def keep_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()
 
 
 def results(home: Home, monitor: str) -> list[RecordedDriftCheck]:
-    """What the latest checks of a monitor found, the oldest first."""
+    """Returns a monitor's recent check results, oldest first."""
     path = _path(home, monitor)
     if not path.exists():
         return []
@@ -208,5 +208,5 @@ def results(home: Home, monitor: str) -> list[RecordedDriftCheck]:
 
 
 def _path(home: Home, monitor: str) -> Path:
-    """A file among the statistics, because segments may name entities: an erasure removes both."""
+    """Returns the history's path. It is erased with the statistics, as it may name entities."""
     return home.statistics / f"{monitor}.drift"

@@ -20,9 +20,9 @@ _CYCLES = {
     "month": 365 * DAY,
     "year": math.inf,
 }
-"""After how many µs each part of a time repeats."""
+"""The cycle length (µs) of each date and time component."""
 _LEAST_CYCLES = 4
-"""With fewer, an incomplete cycle would look like drift."""
+"""With fewer cycles than this, an incomplete cycle would look like drift."""
 
 
 def calendar_columns(plan: ServicePlan, period: int) -> list[str]:

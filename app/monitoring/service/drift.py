@@ -1,7 +1,7 @@
-"""The monitor job: compares the features of a window with a version's training data.
+"""The monitor job: compares the features in a window with a version's training data.
 
-Those of labelled rows come from the same point-in-time join that built the training set, so that
-only the data can differ. Those of answered requests are what the model really got.
+For labeled rows, features come from the same point-in-time join that built the training set, so
+only the data can differ. For served requests, they are the values that the model received.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ from tondo.training.package.columns import text_outputs
 from tondo.training.package.scoring import score_table
 
 _NAMED = 10
-"""How many drifted columns, and segments of each, a line names."""
+"""The maximum number of drifted columns, and of segments per column, listed in a summary."""
 Window = tuple[int, int]
 """Start and end in UTC µs; the end is not included."""
 
@@ -105,16 +105,16 @@ class DriftResult:
         return "; ".join((self._summary(), *self.left_out))
 
     def _summary(self) -> str:
-        about = f"{self.family}:{self.version}, {self.rows:,} rows"
+        prefix = f"{self.family}:{self.version}, {self.rows:,} rows"
         if self.missing:
-            about += f" ({self.missing})"
+            prefix += f" ({self.missing})"
         if not self.rows:
-            return f"{about}: the window has no data, so nothing was compared"
+            return f"{prefix}: the window has no data, so nothing was compared"
         if not self.evidence.compared:
             if self.report.score_failure and not self.report.skipped:
-                return f"{about}: nothing was compared"
-            return f"{about}: too few to compare any column"
-        text = f"{about}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
+                return f"{prefix}: nothing was compared"
+            return f"{prefix}: too few rows to compare any column"
+        text = f"{prefix}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
         if self.evidence.drifted:
             text += f": {self._drifted()}"
         novel = (each for each in self.report.features if each.novelty and not each.segment)
@@ -135,12 +135,12 @@ class DriftResult:
         named = [segment for segment in segments if segment]
         if not named:
             return ""
-        if self.is_by_key:  # alerts leave the platform, where an erasure cannot follow
+        if self.is_by_key:  # omit the keys: they cannot be erased from delivered alerts
             named = [f"{len(named)} of the values of {named[0].partition('=')[0]}"]
         return f" ({'overall and ' if '' in segments else ''}for {_some(named)})"
 
     def data(self) -> DriftCheck:
-        """JSON-able data, with the columns that drifted most first."""
+        """Returns the result as JSON-serializable data, most drifted columns first."""
         start, end = self.window
         omissions: DriftOmissions = {"leftOut": list(self.left_out)} if self.left_out else {}
         return {
@@ -174,7 +174,7 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
         resource = catalog.get("Monitor", monitor).resource
         spec = MonitorSpec.model_validate(resource.spec)
         with platform.gallery() as gallery:
-            version, others = watched_version(catalog, gallery, resource)
+            version, remarks = watched_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     advance("read", 0, 2)
     texts = [name for name in indirect_texts(package) if _is_watched(name, spec)]
@@ -182,42 +182,42 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
         spec = spec.model_copy(update={"alpha": spec.alpha / 2})
     read = cache(partial(_rows, platform, package, version.version, spec, window))
     is_counted = spec.rows == "served" and not spec.segment
-    seen: Seen | None = None
+    counts: Seen | None = None
     missing, report = "", None
     if is_counted:
-        seen, missing = inputs_seen(platform, version.digest, window)
-    if seen is not None:
-        calendar = _calendar(package, spec, seen.end - seen.start)
-        report = compare_counts(package, seen, spec, calendar)
-    if seen is not None and report is not None:
-        rows, covered = seen.rows, (seen.start, seen.end)
+        counts, missing = inputs_seen(platform, version.digest, window)
+    if counts is not None:
+        calendar = _calendar(package, spec, counts.end - counts.start)
+        report = compare_counts(package, counts, spec, calendar)
+    if counts is not None and report is not None:
+        rows, covered = counts.rows, (counts.start, counts.end)
     else:
-        (table, time), learned = read(), None
+        (table, time), training_rows = read(), None
         rows, covered = table.num_rows, window
         if is_counted:
-            others.append("read from the prediction log, which leaves out /v2 requests")
+            remarks.append("read from the prediction log, which omits /v2 requests")
         advance("compare", 1, 2)
         if spec.segment:
             folder, id = platform.home.training_sets, version.lineage.training_set
-            learned = reference_rows(folder, id, _column_name(spec.segment))
+            training_rows = reference_rows(folder, id, _column_name(spec.segment))
         calendar = _calendar(package, spec, int(np.ptp(micros(table[time]))) if rows else 0)
-        report = compare_rows(package, table, spec, learned, calendar)
+        report = compare_rows(package, table, spec, training_rows, calendar)
     freshness: tuple[Freshness, ...] = ()
     if spec.freshness is not None:
         sources = (view.view.source for view in package.plan.views)
         freshness = tuple(freshness_of(platform.lake(), sources, window[1], spec.freshness))
     advance("done", 2, 2)
-    left_out = others if spec.rows == "served" else []
+    omissions = remarks if spec.rows == "served" else []
     if texts and rows:
         try:
             training_set = platform.home.training_sets / version.lineage.training_set
             report = report.merge(compare_texts(texts, training_set, read()[0], _policy(spec)))
         except NotFound as error:
-            left_out.append(f"{_some(texts)} could not be compared: {error.what}")
+            omissions.append(f"{_some(texts)} could not be compared: {error.what}")
     if calendar and rows:
-        left_out.append(f"the rows span too short a time to compare {_some(calendar)}")
+        omissions.append(f"the rows span too short a time to compare {_some(calendar)}")
     if report.score_failure:
-        left_out.append(f"scores could not be computed: {report.score_failure}")
+        omissions.append(f"scores could not be computed: {report.score_failure}")
     is_by_key = spec.segment in package.plan.key_columns
     return DriftResult(
         monitor,
@@ -229,19 +229,19 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
         freshness,
         missing,
         is_by_key,
-        tuple(left_out),
+        tuple(omissions),
     )
 
 
 def _calendar(package: Package, spec: MonitorSpec, period: int) -> list[str]:
-    """The calendar features to leave out for a period (µs), unless the monitor names them."""
+    """Returns the calendar features to skip for a period (µs), unless the monitor names them."""
     named = {_column_name(pattern) for pattern in spec.columns}
     watched = _reference(package, spec).keys() - named
     return [column for column in calendar_columns(package.plan, period) if column in watched]
 
 
 def compare_counts(
-    package: Package, seen: Seen, spec: MonitorSpec, without: Sequence[str] = ()
+    package: Package, inputs: Seen, spec: MonitorSpec, without: Sequence[str] = ()
 ) -> DriftReport | None:
     """Compares what replicas have counted with the package's training data.
 
@@ -249,13 +249,13 @@ def compare_counts(
     no column.
     """
     reference, window = _reference(package, spec, without), {}
-    if seen.counts and not reference.keys() <= seen.counts.keys():
+    if inputs.counts and not reference.keys() <= inputs.counts.keys():
         return None
-    for name, learned in reference.items():
+    for name, histogram in reference.items():
         window[name] = (
-            counted_histogram(learned, seen.counts[name].tolist())
-            if seen.counts
-            else learned.count(np.empty(0))
+            counted_histogram(histogram, inputs.counts[name].tolist())
+            if inputs.counts
+            else histogram.count(np.empty(0))
         )
     return compare(reference, window, _policy(spec))
 
@@ -264,12 +264,12 @@ def compare_rows(
     package: Package,
     rows: pa.Table,
     spec: MonitorSpec,
-    learned: pa.Table | None = None,
+    train_rows: pa.Table | None = None,
     without: Sequence[str] = (),
 ) -> DriftReport:
     """Compares rows of service outputs with the package's training data.
 
-    ``learned`` are its training rows, needed if the monitor has a segment. Raises BadInput for a
+    ``train_rows`` are its training rows, needed if the monitor has a segment. Raises BadInput for a
     pattern that matches no column.
     """
     reference = _reference(package, spec, without)
@@ -278,8 +278,8 @@ def compare_rows(
         scores = _scores(package, rows) if any(map(_is_score, reference)) else {}
     except (BadInput, DamagedData) as error:  # the columns may show why
         without = [*without, *filter(_is_score, reference)]
-        report = compare_rows(package, rows, spec, learned, without)
-        # The error may quote a value, and alerts leave the platform, where no erasure can follow.
+        report = compare_rows(package, rows, spec, train_rows, without)
+        # The error may quote a value, which could not be erased from a delivered alert.
         cause = re.search(r" \(caused by [^()]*\)$", error.what)
         failure = f"the model fails for some rows{cause[0] if cause else ''}"
         return replace(report, score_failure=failure)
@@ -292,11 +292,11 @@ def compare_rows(
         )
         for name, bins in reference.items()
     }
-    if learned is None:
+    if train_rows is None:
         return compare(reference, window, _policy(spec))
     columns = [name for name in reference if not _is_score(name)]
     baselines, windows = segment_histograms(
-        learned,
+        train_rows,
         rows,
         _column_name(spec.segment),
         {name: (texts[name], edges[name]) if name in texts else None for name in columns},
@@ -341,7 +341,7 @@ def chosen_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]
         if not any(_matches(name, pattern) for name in names):
             raise BadInput(
                 f"the monitor watches {pattern!r}, which is neither a numeric feature "
-                "nor a text that the model reads",
+                "nor a string feature that the model reads",
                 did_you_mean(pattern, names, "columns"),
             )
     return [name for name in names if any(_matches(name, pattern) for pattern in patterns)]
@@ -353,15 +353,15 @@ def _matches(name: str, pattern: str) -> bool:
 
 
 def rules_on(stored: Iterable[Stored], monitor: str) -> dict[str, RuleSpec]:
-    """The rules on drift that a monitor falls under, by name.
+    """Returns the drift rules that apply to a monitor, by name.
 
-    ``stored`` are the rules, and what has the labels by which they choose.
+    ``stored`` holds the rules and the resources whose labels they select on.
     """
     resources = {each.resource.address: each.resource for each in stored}
     home, rules = Home(), {}
     watch = resources.get(f"Monitor/{monitor}")
     if watch is not None and is_default_monitor(watch):
-        return {}  # patterns mean monitors that somebody has declared
+        return {}  # patterns match only user-declared monitors
     if watch is not None:
         family = homes_of(resources.values()).get(watch.spec["family"], home)
         home = replace(family, project=watch.project)
@@ -414,7 +414,7 @@ def because(rule: str, decision: Decision) -> str:
 
 
 def began(stored: Iterable[Stored], rule: str) -> list[int]:
-    """When the runs that a rule started began (UTC µs)."""
+    """Returns the start times (UTC µs) of the runs that a rule triggered."""
     runs = [each for each in stored if each.resource.kind == "Run"]
     by = f"Rule/{rule}: "
     return [r.created_at for r in runs if str(r.resource.spec.get("why", "")).startswith(by)]
@@ -437,7 +437,7 @@ def _rows(
 
 
 def _scores(package: Package, rows: pa.Table) -> dict[str, Any]:
-    """The scores of these rows by column, one for each part of the answer."""
+    """Scores the rows and returns one column per model output."""
     scores = score_table("the model", package, package.open_runtime(), rows)
     parts = package.manifest.answer.series(scores)
     return {score_name(part): values for part, values in parts.items()}

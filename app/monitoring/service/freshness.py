@@ -17,7 +17,7 @@ from tondo.features.offline.lake import Condition, Lake
 
 @dataclass(frozen=True, slots=True)
 class Freshness:
-    """When the newest event of a source became known, UTC µs; None if that is too long ago."""
+    """The arrival time (UTC µs) of a source's newest event, or None if the source is stale."""
 
     source: str
     newest: int | None
@@ -28,7 +28,7 @@ class Freshness:
         return self.newest is None
 
     def data(self) -> SourceFreshness:
-        """As JSON data."""
+        """Returns the result as JSON-serializable data."""
         newest = None if self.newest is None else written(self.newest)
         return {"source": self.source, "newest": newest, "stale": self.stale}
 

@@ -33,21 +33,21 @@ def compare_texts(
     names: Sequence[str], training_set: Path, rows: pa.Table, policy: DriftPolicy
 ) -> DriftReport:
     """Compares some columns with the training rows. Raises NotFound if those are gone."""
-    learned = _training_rows(training_set, names)
+    train_rows = _training_rows(training_set, names)
     references, windows = {}, {}
     for name in names:
-        categories = frequent_texts(learned[name], MOST_CATEGORIES)
-        references[name] = histogram_in(text_bins(learned[name], categories))
+        categories = frequent_texts(train_rows[name], MOST_CATEGORIES)
+        references[name] = histogram_in(text_bins(train_rows[name], categories))
         windows[name] = references[name].count(text_codes(rows[name], categories))
     return check(references, windows, policy)
 
 
 def _training_rows(folder: Path, names: Sequence[str]) -> pa.Table:
     try:
-        recorded = load_training_set(folder)
-        split, time = recorded.splits["train"], recorded.time_column
-        by = split.columns if isinstance(split, EntitySplit) else ()
-        rows = pq.read_table(recorded.path, columns=sorted({*names, time, *by}))
+        training_set = load_training_set(folder)
+        split, time = training_set.splits["train"], training_set.time_column
+        keys = split.columns if isinstance(split, EntitySplit) else ()
+        rows = pq.read_table(training_set.path, columns=sorted({*names, time, *keys}))
     except (FileNotFoundError, KeyError, NotFound) as error:
-        raise NotFound("the training rows are gone", "Train the model again.") from error
+        raise NotFound("the training rows no longer exist", "Train the model again.") from error
     return rows_of(rows, time, split)

@@ -1,4 +1,4 @@
-"""The ledger of inputs: what each model read and answered over time, in bins."""
+"""Stores histograms of each model's inputs and predictions over time."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.monitoring.input_counts import Counts, NamedCounts
 
 _LEAST_SPANS = 3
-"""A period must be as long as so many spans, or their ends would matter too much."""
+"""The minimum number of spans in a period, which limits the error from rounding its ends."""
 _SPANS = ((5 * MINUTE, _LEAST_SPANS * HOUR), (HOUR, _LEAST_SPANS * DAY), (DAY, 90 * DAY))
-"""The lengths of time that are counted together, and for how long these counts are kept.
+"""The length and retention of each span size.
 
-That is until a period since then is long enough for the next ones.
+Counts are retained until the period since then is long enough for the next larger size.
 """
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS columns (digest TEXT PRIMARY KEY, names BLOB) WITHOUT ROWID;
@@ -40,7 +40,7 @@ AND NOT EXISTS (SELECT 1 FROM spans WHERE digest = columns.digest)"""
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Seen:
-    """What a model read and answered between two times (UTC µs): counts by column."""
+    """Histograms of a model's inputs and predictions between two times (UTC µs), by column."""
 
     start: int
     end: int
@@ -59,7 +59,7 @@ class InputLedger:
     path: Path
 
     def add(self, counted: Iterable[Mapping[str, NamedCounts]], now: int) -> None:
-        """Adds counts that replicas have made until now (UTC µs)."""
+        """Adds the counts that replicas collected up to ``now`` (UTC µs)."""
         merged: dict[str, NamedCounts] = {}
         for replica in counted:
             for digest, (names, counts) in replica.items():
@@ -81,11 +81,11 @@ class InputLedger:
             _forget_old(db, now)
 
     def seen(self, digest: str, start: int, end: int, now: int) -> Seen | None:
-        """What a model saw in a period, whose ends are rounded outwards to whole spans.
+        """Returns a model's histograms for a period, widened to whole spans.
 
-        None if nothing was counted until its end, or it is too short for how long ago it was.
+        Returns None if counting started after the period, or if the retained spans are too coarse.
         """
-        length = next((length for length, kept in _SPANS if start >= now - kept), DAY)
+        length = next((length for length, retention in _SPANS if start >= now - retention), DAY)
         if end - start < _LEAST_SPANS * length or not self.path.exists():
             return None
         with transaction(self.path, _SCHEMA) as db:
@@ -105,7 +105,7 @@ class InputLedger:
         return Seen(spans[0][0], until, dict(zip(names, total, strict=True)))
 
     def course(self, digest: str, start: int) -> list[Seen]:
-        """What a model saw in each hour since a time, or in shorter spans if those are too few."""
+        """Returns a model's histograms since ``start``: hourly, or finer if there are few hours."""
         if not self.path.exists():
             return []
         with transaction(self.path, _SCHEMA) as db:
@@ -123,21 +123,21 @@ class InputLedger:
 
 
 def _check_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) -> None:
-    """Forgets the counts of a model if another release has counted other columns of it."""
+    """Resets a model's counts if another release counted different columns."""
     data = orjson.dumps(names)
-    known = db.execute("SELECT names FROM columns WHERE digest = ?", (digest,)).fetchone()
-    if known is None or known[0] != data:
+    row = db.execute("SELECT names FROM columns WHERE digest = ?", (digest,)).fetchone()
+    if row is None or row[0] != data:
         db.execute("DELETE FROM spans WHERE digest = ?", (digest,))
         db.execute("INSERT OR REPLACE INTO columns VALUES (?, ?)", (digest, data))
 
 
 def _forget_old(db: sqlite3.Connection, now: int) -> None:
-    """Removes what is too old, and the columns of models of which nothing else is known."""
+    """Deletes expired spans, and the column names of models that have no spans left."""
     old = "FROM spans WHERE length = ? AND at < ?"
-    for length, kept in _SPANS:
-        gone = db.execute(f"SELECT DISTINCT digest {old}", (length, now - kept)).fetchall()
-        db.execute(f"DELETE {old}", (length, now - kept))
-        db.executemany(_WITHOUT_COUNTS, gone)
+    for length, retention in _SPANS:
+        digests = db.execute(f"SELECT DISTINCT digest {old}", (length, now - retention)).fetchall()
+        db.execute(f"DELETE {old}", (length, now - retention))
+        db.executemany(_WITHOUT_COUNTS, digests)
 
 
 def _read(data: bytes, columns: int) -> Counts:

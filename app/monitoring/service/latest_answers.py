@@ -1,4 +1,4 @@
-"""The latest answers of a model, from the prediction log."""
+"""Reads a model's latest predictions from the prediction log."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ _SHOWN = [
 
 
 def latest_answers(lake: KeptLake, family: str, limit: int) -> list[LoggedPrediction]:
-    """What a family answered last, newest first."""
+    """Returns a family's latest predictions, newest first."""
     rows = list[dict[str, Any]]()
     for table in tables_of(lake, table_name(family)):
         since = Condition("at", ">=", _start(lake.spans(table, "at"), limit))
-        found = lake.scan(table, columns=_SHOWN, where=[ANSWERED, since])
-        found = found.set_column(0, "at", found.column("at").cast(pa.int64()))
-        found = found.append_column("request", request_ids(found))
-        rows += found.sort_by([("at", "descending")]).slice(0, limit).to_pylist()
+        log = lake.scan(table, columns=_SHOWN, where=[ANSWERED, since])
+        log = log.set_column(0, "at", log.column("at").cast(pa.int64()))
+        log = log.append_column("request", request_ids(log))
+        rows += log.sort_by([("at", "descending")]).slice(0, limit).to_pylist()
     rows.sort(key=lambda row: -row["at"])
     return [_answer(family, row) for row in rows[:limit]]
 
 
 def _start(spans: Sequence[Span], limit: int) -> int:
-    """A time since which a log has at least so many rows, if it has them at all."""
+    """Returns a start time that covers at least ``limit`` rows, or else the whole log."""
     rows, start = 0, 0
     for span in sorted(spans, key=lambda span: -span.least):
         rows, start = rows + span.rows, span.least

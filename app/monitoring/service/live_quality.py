@@ -42,14 +42,14 @@ from tondo.training.scores import expected_metrics, is_calibrated
 from tondo.training.spine import label_column
 
 _ROW, _LABEL = "__row", "__outcome"
-_OTHER = "its answers are of another kind than the labels in the model file, or its package is gone"
+_OTHER = "its output type does not match the model file's labels, or its package is missing"
 
 
 @dataclass(frozen=True, slots=True)
 class Period:
     """The period of the predictions to measure, in UTC µs; the end is not included.
 
-    ``every`` splits it into steps of so many µs; 0 does not split it.
+    ``every`` splits it into steps of that many µs; 0 does not split it.
     """
 
     start: int | None = None
@@ -62,7 +62,7 @@ def live_quality(
 ) -> LiveQuality:
     """The metrics of every version of a family on predictions with a known outcome.
 
-    An outcome counts if it became known ``within`` so many µs. Raises NotFound without predictions.
+    An outcome counts if it arrived ``within`` that many µs. Raises NotFound without predictions.
     """
     model = own_model(platform, model_file(platform, family))
     plan, lake = resolve(platform.library(), model.service), platform.lake()
@@ -78,9 +78,9 @@ def live_quality(
 
 
 def logs_of(lake: Lake, model: CanvasModel, plan: ServicePlan, period: Period) -> list[pa.Table]:
-    """The predictions, by table. Versions share one if features and answers have the same types."""
+    """Returns the predictions by log table. Versions with the same schema share a table."""
     bounds = ((">=", period.start), ("<", period.end))
-    where = [Condition("at", sign, time) for sign, time in bounds if time is not None]
+    where = [Condition("at", op, time) for op, time in bounds if time is not None]
     where.append(Condition("service", "==", plan.name))
     columns = ["request_id", "row", "version", "at", "entities", "request", PREDICTION]
     tables = tables_of(lake, table_name(model.family))
@@ -88,7 +88,7 @@ def logs_of(lake: Lake, model: CanvasModel, plan: ServicePlan, period: Period) -
     logs = [log for log in scans if log.num_rows]
     if not logs:
         raise NotFound(
-            f"the log has no prediction of {model.family} in this period",
+            f"no predictions were logged for {model.family} in this period",
             "Send a request first, or choose another period.",
         )
     return logs
@@ -97,7 +97,7 @@ def logs_of(lake: Lake, model: CanvasModel, plan: ServicePlan, period: Period) -
 def _outcomes(
     lake: Lake, model: CanvasModel, plan: ServicePlan, log: pa.Table, within: int
 ) -> pa.ChunkedArray:
-    """The label of each row of a log, as the model learns it; null if it is not known."""
+    """Returns each log row's label, encoded as for training, or null if it is unknown."""
     spine, rows = model.spine, spine_of(log, plan)
     if spine.served:
         rows = pa.table({spine.served: request_ids(log), AT: log.column("at")})
@@ -143,19 +143,19 @@ def _source(spine: Spine) -> Source:
 def known_outcomes(
     platform: Platform, model: CanvasModel, plan: ServicePlan, log: pa.Table, within: int
 ) -> Iterator[tuple[Answer, Any, Outcomes]]:
-    """The rows of a log whose outcome became known in time: their answer, places and outcomes."""
+    """Yields each version's output type, row indices and outcomes for the labeled log rows."""
     labels = _outcomes(platform.lake(), model, plan, log, within)
-    known = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
+    has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
     versions = log.column("version").to_numpy()
     for version in np.unique(versions).tolist():
         answer = _answer_of(platform, model, version)
-        places = np.flatnonzero(known & (versions == version))
-        if answer is not None and len(places):
-            yield answer, places, _rows(log.take(places), labels.take(places), answer)
+        indices = np.flatnonzero(has_label & (versions == version))
+        if answer is not None and len(indices):
+            yield answer, indices, _rows(log.take(indices), labels.take(indices), answer)
 
 
 def _answer_of(platform: Platform, model: CanvasModel, version: int) -> Answer | None:
-    """What a version answers, or None if the model's labels say nothing about that."""
+    """Returns a version's output type, or None if the model's labels cannot evaluate it."""
     with platform.gallery() as gallery:
         package = package_behind(platform.artifacts(), gallery, (model.family, version))
     if package is not None:
@@ -165,7 +165,7 @@ def _answer_of(platform: Platform, model: CanvasModel, version: int) -> Answer |
 
 
 def _calibration_error(platform: Platform, family: str, version: int) -> float:
-    """How far a version's probabilities were from the outcomes in its test."""
+    """Returns a version's calibration error on its test set, or 1 if it is unknown."""
     with platform.gallery() as gallery:
         try:
             error = gallery.get(family, version).metric("calibration_error")
@@ -177,27 +177,27 @@ def _calibration_error(platform: Platform, family: str, version: int) -> float:
 def _measured(
     platform: Platform, model: CanvasModel, log: pa.Table, labels: pa.ChunkedArray, period: Period
 ) -> Iterator[VersionQuality]:
-    """One row for each version and part of the period."""
+    """Yields the quality metrics for each version and time step."""
     times = log.column("at").cast(pa.int64()).to_numpy()
     parts = times // period.every if period.every else np.zeros(len(times), dtype=np.int64)
     versions = log.column("version").to_numpy()
-    known = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
+    has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
     answers = {v: _answer_of(platform, model, v) for v in np.unique(versions).tolist()}
     for version, part in sorted(set(zip(versions.tolist(), parts.tolist(), strict=True))):
-        chosen, answer = (versions == version) & (parts == part), answers[version]
-        labelled = pa.array(np.flatnonzero(chosen & known))
+        mask, answer = (versions == version) & (parts == part), answers[version]
+        labeled = pa.array(np.flatnonzero(mask & has_label))
         metrics, expected = dict[str, float | None](), dict[str, float | None]()
-        if answer is not None and len(labelled):
-            metrics = measure(_rows(log.take(labelled), labels.take(labelled), answer), answer)
+        if answer is not None and len(labeled):
+            metrics = measure(_rows(log.take(labeled), labels.take(labeled), answer), answer)
         if answer is not None and answer.kind == "probability":
-            scores = log.column(PREDICTION).filter(pa.array(chosen)).to_numpy()
+            scores = log.column(PREDICTION).filter(pa.array(mask)).to_numpy()
             if is_calibrated(_calibration_error(platform, model.family, version), scores):
                 expected = expected_metrics(scores)
         row: VersionQuality = {
             "version": version,
-            "from": written(int(part * period.every if period.every else times[chosen].min())),
-            "predictions": int(chosen.sum()),
-            "labelled": len(labelled),
+            "from": written(int(part * period.every if period.every else times[mask].min())),
+            "predictions": int(mask.sum()),
+            "labelled": len(labeled),
             "metrics": metrics,
             "expected": expected,
         }

@@ -1,4 +1,4 @@
-"""Gathers the evidence on how well models are looked after."""
+"""Collects the data for model health reports."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tondo.training.gallery import ModelVersion
 
 
 def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
-    """The findings on the champion of a family, or of all, the worst first.
+    """Returns the findings for one family's champion or all champions, least healthy first.
 
     Raises NotFound for a family without versions.
     """
@@ -60,7 +60,7 @@ def _deployed(
     phases: Mapping[str, dict[str, str]],
     now: int,
 ) -> dict[str, Deployed]:
-    """What is known of the deployments, by family."""
+    """Returns each deployment's safeguards and monitoring results, by family."""
     counts = LevelLedger(home.levels).lately(WINDOW, now)
     projects, deployed = projects_in(resources.values()), dict[str, Deployed]()
     for model, (resource, spec) in deployed_models(resources.values()).items():

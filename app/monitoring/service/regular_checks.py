@@ -1,4 +1,4 @@
-"""Watches deployed models by itself: for drift, and for served features that are wrong."""
+"""Automatically checks deployed models for drift and for incorrect served features."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ _RETRY = 2 * MINUTE
 
 @dataclass(frozen=True, slots=True)
 class RegularChecks:
-    """Keeps a monitor for each deployed model, and starts the service check that is due longest.
+    """Maintains a monitor for each deployed model, and starts the most overdue service check.
 
-    ``check`` returns whether it started one, which it does not during another.
+    ``check`` starts a check, or returns False if another is still running.
     """
 
     platform: Platform
@@ -43,14 +43,14 @@ class RegularChecks:
             self.catalog.write(changes, _WHO)
         now = self.platform.clock.now()
         requests = LevelLedger(self.platform.home.levels).lately(WINDOW, now)
-        asked = {
+        active = {
             deployment.name for m, deployment in served_models(resources).items() if m in requests
         }
         services = services_of(self.catalog.resources("ModelFamily"))
         times = {}
         for stored in deployments:
             service = services.get(stored.resource.spec["family"], "")
-            if stored.resource.name in asked and service:
+            if stored.resource.name in active and service:
                 times[service] = _due(self.platform.home, service, stored.created_at)
         due = min(times, key=times.__getitem__, default="")
         if not due or now < times[due]:
@@ -64,12 +64,12 @@ class RegularChecks:
 
 
 def failed_attempts(home: Home, service: str) -> int:
-    """How many checks of a service in a row have ended without a result; the latest may run."""
+    """Counts a service's consecutive failed checks, excluding the latest, which may be running."""
     return max(_attempts(home, service)[0] - 1, 0)
 
 
 def _due(home: Home, service: str, deployed_at: int) -> int:
-    """When to check a service (UTC µs). One whose check fails must not keep the others waiting."""
+    """Returns when to check a service (UTC µs). Failures back off so that others get a turn."""
     attempts, at = _attempts(home, service)
     if attempts:
         return at + backoff(attempts - 1, _RETRY, DAY)

@@ -21,7 +21,7 @@ MOST_SEGMENTS = 50
 Histograms = Mapping[str, Histogram]
 Edges = tuple[float, ...]
 Texts = tuple[tuple[str, ...], Edges]
-"""The categories of a column of texts, and the edges between their codes."""
+"""The categories of a string column, and the edges between their codes."""
 
 
 def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
@@ -33,7 +33,7 @@ def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
         rows = load_training_set(training_sets / id).table("train")
     except NotFound as error:
         raise NotFound(
-            f"the training set {id or '(not recorded)'} is gone, so segments have no reference",
+            f"the training set {id or '(not recorded)'} is missing, so segments have no baseline",
             "Train the model again, or remove the segment from the monitor.",
         ) from error
     if segment not in rows.column_names:
@@ -54,7 +54,7 @@ def segment_histograms(
 ) -> tuple[Mapping[str, Histograms], Mapping[str, Histograms]]:
     """Reference and window histograms with the same edges, by ``column=value``.
 
-    The edges of numbers are the deciles of each segment, those of texts are given. The
+    Numeric columns use each segment's deciles as edges; string columns use the given edges. The
     ``coded`` columns have integer codes, so that any other number is new.
     """
     parts = dict(_parts(reference, segment, MOST_SEGMENTS))
@@ -81,10 +81,10 @@ def _reference(rows: pa.Table, column: str, texts: Texts | None, has_codes: bool
     return histogram_in(text_bins(rows.column(column), *texts))
 
 
-def _parts(rows: pa.Table, segment: str, most: int | None) -> Iterator[tuple[str, pa.Table]]:
+def _parts(rows: pa.Table, segment: str, limit: int | None) -> Iterator[tuple[str, pa.Table]]:
     """The rows of each value, the most frequent value first; null is not a segment."""
-    counted = pc.value_counts(rows.column(segment).drop_null().combine_chunks()).to_pylist()
-    counted.sort(key=lambda pair: (-pair["counts"], str(pair["values"])))
-    for pair in counted[:most]:
+    counts = pc.value_counts(rows.column(segment).drop_null().combine_chunks()).to_pylist()
+    counts.sort(key=lambda pair: (-pair["counts"], str(pair["values"])))
+    for pair in counts[:limit]:
         value = pa.scalar(pair["values"], rows.schema.field(segment).type)
         yield f"{segment}={pair['values']}", rows.filter(pc.equal(rows.column(segment), value))

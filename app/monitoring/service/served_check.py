@@ -42,7 +42,7 @@ from tondo.serving.prediction_logs.records import fixed_columns
 def check(platform: Platform, library: Library, service: str, advance: Advance) -> ConsistencyCheck:
     """Recomputes the logged features of a service offline and compares them.
 
-    Uses the meaning of each view that the answering model was trained on. Raises NotFound if the
+    Uses the view definitions that the serving model was trained on. Raises NotFound if the
     log has no prediction with this service.
     """
     service = platform.called("FeatureService", service)
@@ -54,7 +54,7 @@ def check(platform: Platform, library: Library, service: str, advance: Advance) 
     if not parts:
         keep_check(platform.home, platform.clock, service, 0, 0)
         raise NotFound(
-            f"no prediction of service {service!r} is in the log",
+            f"no predictions have been logged for service {service!r}",
             "Send a request to a model that reads this service.",
         )
     advance("recomputing", 2, 3)
@@ -71,13 +71,13 @@ def _parts(
     plans = {plan.fingerprint: (plan, set[served_log.Version]())}
     with platform.gallery() as gallery:
         for version in served_log.served_versions(lake, plan.name):
-            behind = served_log.plans_behind(platform.artifacts(), gallery, version)
-            for learned in behind or [plan]:
-                plans.setdefault(learned.fingerprint, (learned, set()))[1].add(version)
-    for learned, versions in plans.values():
-        logged = served_log.logged_rows(lake, learned, versions)
+            model_plans = served_log.plans_behind(platform.artifacts(), gallery, version)
+            for model_plan in model_plans or [plan]:
+                plans.setdefault(model_plan.fingerprint, (model_plan, set()))[1].add(version)
+    for model_plan, versions in plans.values():
+        logged = served_log.logged_rows(lake, model_plan, versions)
         if logged is not None:
-            yield learned, logged
+            yield model_plan, logged
 
 
 def _compared(
@@ -92,14 +92,16 @@ def _compared(
     return consistency.check_in_pieces(plan, sources, logged, partial(rejoined, lake))
 
 
-def _checked(service: str, report: consistency.ConsistencyReport, logged: int) -> ConsistencyCheck:
+def _checked(
+    service: str, report: consistency.ConsistencyReport, log_rows: int
+) -> ConsistencyCheck:
     def gap(percentile: int) -> float | None:
         return float(np.percentile(report.gaps, percentile)) if len(report.gaps) else None
 
     return {
         "service": service,
         "rows": report.rows,
-        "log_rows": logged,
+        "log_rows": log_rows,
         "values": report.values,
         "mismatches": report.mismatches,
         "differences_at_q": report.differences,
@@ -144,7 +146,7 @@ def latest_check(home: Home, service: str) -> RecordedConsistencyCheck | None:
 def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> Verdict:
     """Allows a new version only after a recent check of its service without mismatches.
 
-    A refusal is temporary, so the gate is asked again every minute.
+    A refusal is temporary, so the gate is retried every minute.
     """
     hint, last = f"Run: tondo features check {service}", latest_check(home, service)
     if last is None:
@@ -168,34 +170,34 @@ def record_of(
     has_recomputed: bool = False,
     is_visible: FamilyFilter | None = None,
 ) -> PredictionRecord:
-    """Who answered a request, how well, and from which features.
+    """Returns the model version, degradation level and feature values of a logged request.
 
     ``has_recomputed`` adds to each feature its value ``recomputed`` from the history of events, and
     whether that is the ``same``; None if it cannot be compared any more. Raises NotFound.
     """
     lake = platform.lake()
     row = logged_row(lake, request, is_visible)
-    first = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
+    entry = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
     names = [name for name in row.column_names if name not in fixed_columns()]
-    states = zip(names, first["states"], first["substitutes"], strict=True)
-    again = _recomputed(platform, lake, row) if has_recomputed else {}
+    states = zip(names, entry["states"], entry["substitutes"], strict=True)
+    offline = _recomputed(platform, lake, row) if has_recomputed else {}
     return {
         "request": request,
-        "model": f"{first['family']}:{first['version']}",
-        "service": first["service"],
-        "arm": first["arm"],
+        "model": f"{entry['family']}:{entry['version']}",
+        "service": entry["service"],
+        "arm": entry["arm"],
         "at": written(row["at"].cast(pa.int64())[0].as_py()),
-        "latencyMs": first["latency_us"] / 1_000,
-        "degradation": first["degradation"],
-        "entities": orjson.loads(first["entities"]),
-        "fields": orjson.loads(first["request"]),
+        "latencyMs": entry["latency_us"] / 1_000,
+        "degradation": entry["degradation"],
+        "entities": orjson.loads(entry["entities"]),
+        "fields": orjson.loads(entry["request"]),
         "features": [
             {
                 "feature": name,
                 "value": row[name][0].as_py(),
                 "state": state,
                 "substitute": substitute,
-                **again.get(name, RecomputedFeature()),
+                **offline.get(name, RecomputedFeature()),
             }
             for name, state, substitute in states
         ],
@@ -210,26 +212,26 @@ def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Reco
     plan = next((each for each in plans if each.name == row["service"][0].as_py()), None)
     if plan is None:
         raise NotFound(
-            f"the package of {version[0]}:{version[1]} is gone, so its features are unknown",
-            "Predictions of versions whose package is kept can be recomputed.",
+            f"the package of {version[0]}:{version[1]} is missing, so its features are unknown",
+            "Features can be recomputed only for versions whose package still exists.",
         )
     land(platform, platform.library())
     logged = consistency.comparable(
         plan, lake, served_log.as_logged(row, plan), platform.clock.now()
     )
     events = {view.role: _events(lake, view, logged) for view in plan.views}
-    then = consistency.recomputed(plan, events, logged, partial(rejoined, lake))
+    offline = consistency.recomputed(plan, events, logged, partial(rejoined, lake))
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
-        compared = consistency.compare(output.column, logged, then.column(output.column))
-        same = compared.mismatches == 0 if compared.rows else None
-        value = then.column(output.column)[0].as_py()
+        comparison = consistency.compare(output.column, logged, offline.column(output.column))
+        same = comparison.mismatches == 0 if comparison.rows else None
+        value = offline.column(output.column)[0].as_py()
         features[output.column] = {"recomputed": value, "same": same}
     return features
 
 
 def _events(lake: Lake, view: ViewPlan, logged: Logged) -> pa.Table:
-    """The events of the entity that a view is about in this row."""
+    """Returns a view's events for the entity in the logged row."""
     source, keys = view.view.source, logged.spine.select(view.key_columns).to_pylist()[0]
     where = [
         Condition(column, "==", value)

@@ -1,4 +1,4 @@
-"""What the models of a running platform read and answer: as replicas count it, and from the log."""
+"""Reads served inputs and predictions from the replicas' histograms and the prediction log."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def served_rows(
 ) -> pa.Table:
     """The served features of a window (UTC µs), with the entity keys and request fields.
 
-    Raises NotFound if the version has no prediction in the log of any time.
+    Raises NotFound if the version has never logged a prediction.
     """
     plan, family = package.plan, package.manifest.family
     columns = ["at", "entities", "request", *(output.column for output in plan.outputs)]
@@ -33,8 +33,8 @@ def served_rows(
     tables = answers_in(lake, family, columns, window, where)
     if not tables:
         raise NotFound(
-            f"{family}:{version} has answered no logged request",
-            "Send it some, or compare labelled rows instead (rows: labelled).",
+            f"{family}:{version} has no logged predictions",
+            "Send it some requests, or compare labeled rows instead (rows: labelled).",
         )
     # Versions with other types of features have tables of their own, without rows of this one.
     rows = pa.concat_tables([table for table in tables if table.num_rows] or tables[:1])
@@ -51,9 +51,9 @@ def answers_in(
     window: tuple[int, int],
     where: Sequence[Condition] = (),
 ) -> list[pa.Table]:
-    """The answers that a family gave in a window (UTC µs), from the log tables with these columns.
+    """Returns a family's predictions in a window (UTC µs) from log tables with these columns.
 
-    Of many rows, it takes parts that are spread over the window.
+    Large logs are sampled in slices spread over the window.
     """
     return [
         lake.scan(
@@ -70,7 +70,7 @@ def answers_in(
 def keep_inputs(platform: Platform) -> None:
     """Adds what the replicas have counted to the ledger.
 
-    Raises Unavailable if some did not answer; the counts of the others are kept.
+    Raises Unavailable if any replica did not respond, after saving the other counts.
     """
     from tondo.serving.on_ray import take_inputs
 
@@ -87,9 +87,9 @@ def keep_inputs(platform: Platform) -> None:
 def inputs_seen(
     platform: Platform, digest: str, window: tuple[int, int]
 ) -> tuple[Seen | None, str]:
-    """What a model saw in a window (UTC µs), and why the latest may be missing.
+    """Returns a model's histograms for a window (UTC µs), and why recent data may be missing.
 
-    None if the counts do not tell.
+    The histograms are None if the stored counts do not cover the window.
     """
     (start, end), missing = window, ""
     ends_now = platform.clock.now() - end < MINUTE

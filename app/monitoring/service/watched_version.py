@@ -1,4 +1,4 @@
-"""Which version a monitor watches, and which served versions it leaves out."""
+"""Determines which version a monitor watches, and which served versions it skips."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def watched_version(
                 raise
             version = max(served.values(), key=lambda each: each.version)
     remarks = [
-        f"leaves out the requests to {name}, which serves version {other.version}"
+        f"excludes requests to {name}, which serves version {other.version}"
         for name, other in served.items()
         if other.version != version.version
     ]

@@ -1,4 +1,4 @@
-"""Measures a model against what its project promises: pure functions."""
+"""Pure functions that measure a model against its project's SLOs."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from dataclasses import dataclass
 from tondo.features.durations import DAY, HOUR
 
 WINDOW = 30 * DAY
-"""An error budget is a share of the requests in this time."""
+"""The rolling window for error budgets."""
 RECENT = HOUR
-"""The time whose failures say how fast the budget is used up."""
+"""The window over which the burn rate is measured."""
 FROZEN_TIERS = (1, 2)
 """The tiers whose new versions wait while the error budget is spent."""
 _ENOUGH = 10
-"""With fewer failures, seen or allowed, a share of failures is chance."""
+"""With fewer observed or allowed failures than this, the failure rate is mostly noise."""
 
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """How requests ended. The ``answered`` ones include those answered ``late``."""
+    """Request counts by outcome. ``answered`` includes the ``late`` responses."""
 
     answered: int = 0
     failed: int = 0
@@ -31,7 +31,7 @@ class Counts:
 
     @property
     def is_slow(self) -> bool:
-        """Whether more than one answer in a hundred was late, which is what a p99 promises."""
+        """Whether more than 1% of responses were late, which violates the p99 SLO."""
         return self.late >= _ENOUGH and self.late > self.answered / 100
 
     def since(self, before: Counts) -> Counts:
@@ -57,7 +57,7 @@ class Period:
 
     @property
     def availability(self) -> float | None:
-        """The share of requests that were answered; None without requests, or if it is unknown."""
+        """The fraction of requests that succeeded, or None if unknown or there were none."""
         if self.unobserved or not self.counts.requests:
             return None
         share = self.counts.answered / self.counts.requests
@@ -65,25 +65,25 @@ class Period:
             return share * max(1 - self.downtime / self.length, 0.0)
         return share
 
-    def spent(self, promised: float) -> float | None:
-        """The failures as a multiple of those that the ``promised`` availability allows.
+    def spent(self, target: float) -> float | None:
+        """Returns the fraction of the error budget used, given the availability SLO.
 
-        None if requests are too few to judge, or if downtime without an estimate broke the promise.
+        None if requests are too few to judge, or if downtime without an estimate violated the SLO.
         """
-        used, measured = spent(self.counts, promised), self.availability
+        used, measured = spent(self.counts, target), self.availability
         is_uncounted = bool(self.downtime) and not self.estimated
         if is_uncounted and used is not None and measured is not None:
-            return None if used < 1 and measured < promised else used
+            return None if used < 1 and measured < target else used
         return used
 
 
 def percent(share: float) -> str:
-    """A share with enough digits for five nines. Only exactly 1 is shown as 100%."""
+    """Formats a fraction with enough digits for five nines. Only exactly 1 is shown as 100%."""
     return f"{share if share >= 1 else min(share, 0.99999):.3%}"
 
 
 def spent(counts: Counts, availability: float) -> float | None:
-    """The failures as a multiple of those that the promised availability allows.
+    """Returns the fraction of the error budget used, which can exceed 1.
 
     None if there are too few requests to judge.
     """

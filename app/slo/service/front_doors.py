@@ -1,4 +1,4 @@
-"""Connects the front doors of a cluster with the ledger of service levels."""
+"""Connects a cluster's HTTP proxies to the SLO ledger."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tondo.serving.front_door.request_counts import deployed_in
 from tondo.serving.models.desired import load_state
 
 _ENDED = 10 * MINUTE
-"""A report that is so much older than the newest one is removed once it has been read."""
+"""A report this much older than the newest report is removed once it has been read."""
 _LAST_REPORT_TIMEOUT_S = 15.0
 
 
@@ -30,19 +30,19 @@ def counts_at_front_door() -> bool:
 
 
 def has_reporting_doors() -> bool:
-    """Like ``counts_at_front_door``, for a command, which lacks the cluster's environment."""
+    """Returns whether any proxy reports counts. Works without the cluster's environment."""
     return bool(doors.reports())
 
 
 def publish_saved_state(home: Home) -> None:
-    """Tells the front doors what is deployed, according to the file that replicas start from."""
+    """Publishes the deployed models to the proxies, from the saved serving state."""
     with suppress(DamagedData):  # the replicas report it
         if (state := load_state(home.serving_state)) is not None:
             doors.publish_deployed(deployed_in(state))
 
 
 def read_last_counts(clock: Clock, levels: LevelLedger) -> bool:
-    """Adds the front doors' counts to the ledger; returns whether all of them were up to date."""
+    """Adds the proxies' counts to the ledger; returns whether all of them were up to date."""
     is_complete = await_new_reports(doors.reports, _LAST_REPORT_TIMEOUT_S)
     levels.observe(doors.reports(), clock.now())
     return is_complete
@@ -50,7 +50,7 @@ def read_last_counts(clock: Clock, levels: LevelLedger) -> bool:
 
 @dataclass(slots=True, eq=False)
 class FrontDoors:
-    """Keeps the front doors and the ledger up to date with each other."""
+    """Keeps the HTTP proxies and the SLO ledger in sync."""
 
     platform: Platform
     levels: LevelLedger

@@ -1,4 +1,4 @@
-"""The ledger of service levels: how the requests to each model ended, over time."""
+"""The SLO ledger: each model's request counts by outcome, over time."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
 
 Read = Mapping[str, Mapping[str, Sequence[int]]]
-"""Cumulative answered, failed and late requests, by replica or front door and then by model."""
+"""Cumulative answered, failed and late requests, by replica or proxy and then by model."""
 _Row = tuple[int, str, int, int, int]
 """Time, model, and answered, failed and late requests."""
 SPAN = 5 * MINUTE
-"""The time of one row. After a day, the rows of an hour are merged."""
+"""The interval that one row covers. After a day, rows are merged into hours."""
 _FORMAT = 2
 """Format 1 has no number and no tables for downtime; opening the file adds them."""
 _KEPT = 90 * DAY
@@ -46,9 +46,9 @@ CREATE TABLE IF NOT EXISTS estimates (
     at INTEGER, model TEXT, failed INTEGER, PRIMARY KEY (at, model)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS readings (at INTEGER, uptime REAL, failed INTEGER, counts BLOB);
 """
-"""``readings`` has the new requests of the last minute. Those of front doors have an ``uptime``."""
+"""``readings`` has the new requests of the last minute. Those of proxies have an ``uptime``."""
 _SUMMED = {RECENT: SPAN, WINDOW: HOUR}
-"""The lengths of time whose requests are kept added up, and how often that begins anew."""
+"""The windows that have running totals, and how often each total is recomputed."""
 _ADD = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
     failed = failed + excluded.failed, late = late + excluded.late"""
 _MERGE = f"""INSERT INTO spans
@@ -71,7 +71,7 @@ class Coverage:
 
 
 class LevelLedger:
-    """Adds up the counts of front doors and replicas, and the failures estimated for downtime."""
+    """Adds up the counts of proxies and replicas, and the failures estimated for downtime."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -85,32 +85,32 @@ class LevelLedger:
             _note_reading(db, _add_new(db, read, now), now, uptime=None)
 
     def observe(self, reports: Sequence[Report], now: int) -> None:
-        """Adds what front doors have counted since they were last read, and their downtime.
+        """Adds the proxies' new counts and their downtime.
 
-        Requests cannot be counted during downtime. As many are taken to have failed as each model
-        would have got at its rate in the last minute of uptime.
+        Requests cannot be counted during downtime, so failures are estimated from each model's
+        request rate in the last minute of uptime.
         """
         if not any(report.up for report in reports):
             return
-        read = {report.id: report.counts for report in reports}
-        with self._writing(read, now) as db:
+        counters = {report.id: report.counts for report in reports}
+        with self._writing(counters, now) as db:
             start = _observed_until(db) or min(report.up[0][0] for report in reports if report.up)
             end = max(start, *(report.at for report in reports))
             periods = list(downtime_in(reports, start, end))
             uptime = end - start - sum(period.length() for period in periods)
-            _note_reading(db, _add_new(db, read, now), now, uptime)
+            _note_reading(db, _add_new(db, counters, now), now, uptime)
             if periods:
                 _add_downtime(db, periods, now)
             db.execute("INSERT OR REPLACE INTO observed VALUES (0, ?)", (end,))
 
     @contextmanager
-    def _writing(self, read: Read, now: int) -> Iterator[sqlite3.Connection]:
+    def _writing(self, counters: Read, now: int) -> Iterator[sqlite3.Connection]:
         with self._lock, transaction(self._path, _SCHEMA) as db:
             db.execute("BEGIN IMMEDIATE")  # `tondo down` writes too
             if not self._first_write:
                 db.execute(f"PRAGMA user_version = {_FORMAT}")
             yield db
-            self._seen |= dict.fromkeys(read, now)
+            self._seen |= dict.fromkeys(counters, now)
             self._first_write = self._first_write or now
             if now - self._tidied >= HOUR:
                 self._tidy(db, now)
@@ -120,10 +120,10 @@ class LevelLedger:
 
     def _tidy(self, db: sqlite3.Connection, now: int) -> None:
         """Merges and removes old rows, and forgets replicas that have been gone for hours."""
-        known = [replica for (replica,) in db.execute("SELECT DISTINCT replica FROM replicas")]
-        last_seen = {replica: self._seen.get(replica, self._first_write) for replica in known}
-        ended = [(replica,) for replica, at in last_seen.items() if at < self._tidied - HOUR]
-        db.executemany("DELETE FROM replicas WHERE replica = ?", ended)
+        replicas = [replica for (replica,) in db.execute("SELECT DISTINCT replica FROM replicas")]
+        last_seen = {replica: self._seen.get(replica, self._first_write) for replica in replicas}
+        expired = [(replica,) for replica, at in last_seen.items() if at < self._tidied - HOUR]
+        db.executemany("DELETE FROM replicas WHERE replica = ?", expired)
         self._seen, self._tidied = last_seen, now
         db.execute("DELETE FROM downtime WHERE until < ?", (now - _KEPT,))
         db.execute("DELETE FROM estimates WHERE at < ?", (now - _KEPT,))
@@ -133,16 +133,16 @@ class LevelLedger:
         db.execute("DELETE FROM spans WHERE at < ?", (now - _KEPT,))
 
     def since(self, at: int) -> dict[str, Counts]:
-        """How the requests to each model have ended since a time (UTC µs)."""
+        """Returns each model's request counts since ``at`` (UTC µs)."""
         query = """SELECT model, SUM(answered), SUM(failed), SUM(late) FROM spans
             WHERE at >= ? GROUP BY model"""
         rows = self._read(query, at // SPAN * SPAN)
         return {model: Counts(*counts) for model, *counts in rows}
 
     def lately(self, length: int, now: int) -> dict[str, Counts]:
-        """The same for the last ``RECENT`` or ``WINDOW``, without reading millions of rows.
+        """Returns each model's counts for the last ``RECENT`` or ``WINDOW`` from running totals.
 
-        Up to a step of ``_SUMMED`` more is counted.
+        The totals may include up to one extra refresh interval.
         """
         if not self._path.exists():
             return {}
@@ -153,14 +153,14 @@ class LevelLedger:
         return self.since(now - length)  # no replica has reported since then
 
     def of(self, model: str, at: int) -> Counts:
-        """How the requests to one model have ended since a time (UTC µs)."""
+        """Returns one model's request counts since ``at`` (UTC µs)."""
         query = """SELECT TOTAL(answered), TOTAL(failed), TOTAL(late) FROM spans
             WHERE model = ? AND at >= ?"""
         rows = self._read(query, model, at // SPAN * SPAN)
         return Counts(*map(int, rows[0])) if rows else Counts()
 
     def course(self, model: str, at: int) -> list[tuple[int, Counts]]:
-        """How the requests to one model have ended since a time, for each ``SPAN`` (UTC µs)."""
+        """Returns one model's request counts per ``SPAN`` since ``at`` (UTC µs)."""
         query = """SELECT at, answered, failed, late FROM spans
             WHERE model = ? AND at >= ? ORDER BY at"""
         return [(span, Counts(*counts)) for span, *counts in self._read(query, model, at)]
@@ -177,7 +177,7 @@ class LevelLedger:
         return {model: Counts(answered[model], count) for model, count in failed.items() if count}
 
     def coverage(self, now: int, *, has_rates: bool = False) -> Coverage:
-        """Which time the counts of ``lately`` cover. Rates take a while, so they are optional."""
+        """Returns the observed period and its downtime. Rates are slow to compute, so optional."""
         if not self._path.exists():
             return Coverage()
         with transaction(self._path, _SCHEMA) as db:
@@ -196,14 +196,14 @@ class LevelLedger:
             return db.execute(query, values).fetchall()
 
 
-def _add_new(db: sqlite3.Connection, read: Read, now: int) -> list[_Row]:
+def _add_new(db: sqlite3.Connection, counters: Read, now: int) -> list[_Row]:
     """Adds what has been counted since the last read, and returns it."""
     rows, totals = list[_Row](), []
     query = "SELECT model, answered, failed, late FROM replicas WHERE replica = ?"
-    for replica, models in read.items():
-        known = {model: counts for model, *counts in db.execute(query, (replica,))}
+    for replica, models in counters.items():
+        previous = {model: counts for model, *counts in db.execute(query, (replica,))}
         for model, counts in models.items():
-            before = known.get(model, (0, 0, 0))
+            before = previous.get(model, (0, 0, 0))
             answered, failed, late = (new - old for new, old in zip(counts, before, strict=True))
             # Fewer than before means that another writer has added a later report.
             if (answered or failed or late) and min(answered, failed, late) >= 0:
@@ -225,7 +225,7 @@ def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
 def _note_reading(
     db: sqlite3.Connection, rows: Iterable[_Row], now: int, uptime: float | None
 ) -> None:
-    """Keeps new requests for a minute: one of ``uptime`` (µs), or without it one of the clock."""
+    """Retains new counts for one minute of uptime, or of wall time if ``uptime`` is None."""
     counts: dict[str, tuple[int, int]] = {}
     for _, model, answered, failed, _ in rows:
         before = counts.get(model, (0, 0))
@@ -249,8 +249,8 @@ def _rates(db: sqlite3.Connection) -> dict[str, float]:
 
 def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int) -> None:
     for start, end, share in periods:
-        longer = "UPDATE downtime SET until = ? WHERE until = ? AND share = ?"
-        if not db.execute(longer, (end, start, share)).rowcount:
+        extend = "UPDATE downtime SET until = ? WHERE until = ? AND share = ?"
+        if not db.execute(extend, (end, start, share)).rowcount:
             db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, share))
     # Older parts are longer, or a month's outage of 5,000 models would take millions of rows.
     steps = ((DAY, _KEPT), (HOUR, DAY), (SPAN, RECENT + SPAN))
@@ -258,13 +258,13 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
     failures = estimates(periods, _rates(db), sorted(cuts))
     rows = [(at // SPAN * SPAN, model, 0, failed, 0) for at, model, failed in failures]
     _add_rows(db, rows, now)
-    more = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
+    upsert = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
     parts = [(at, model, failed) for at, model, _, failed, _ in rows]
-    db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {more}", parts)
+    db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {upsert}", parts)
 
 
 def _estimated(db: sqlite3.Connection, length: int, now: int) -> dict[str, int]:
-    """The estimates among the failures of ``lately``, whose older spans have been merged."""
+    """Returns the estimated failures included in a window's running total, by model."""
     query = """SELECT model, SUM(failed) FROM estimates
         WHERE at >= :start AND at - at % :step >= :start GROUP BY model"""
     values = {"start": _start_of_sum(db, length, now), "step": _SUMMED[length]}
@@ -283,7 +283,7 @@ def _start_of_sum(db: sqlite3.Connection, length: int, now: int) -> int:
 
 
 def _summed_at(db: sqlite3.Connection, length: int) -> int:
-    """When the requests of such a time were last added up (UTC µs)."""
+    """Returns when a window's running total was last recomputed (UTC µs)."""
     row = db.execute("SELECT at FROM summed WHERE length = ?", (length,)).fetchone()
     return row[0] if row else 0
 
