@@ -1,4 +1,4 @@
-"""Refuses durations and times in a new spec that were written as numbers of another unit."""
+"""Rejects durations and timestamps that a spec gives as bare numbers in the wrong unit."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
 def doubtful_numbers(
     spec: Any, readable: Any, path: tuple[str | int, ...] = ()
 ) -> Iterator[tuple[tuple[str | int, ...], str]]:
-    """The paths of accepted durations that were written without a unit, with a warning each."""
+    """Yields the path and a warning for each valid duration that has no unit."""
     if isinstance(spec, Mapping) and isinstance(readable, Mapping):
         for name, value in spec.items():
             yield from doubtful_numbers(value, readable.get(name), (*path, name))
@@ -39,22 +39,22 @@ def _bare_number_warning(number: int, readable: str) -> str:
     return f"is {readable}, {reason}. Add the unit: {readable}, {number}ms or {number}s."
 
 
-def check_bare_numbers(place: str, given: Any, readable: Any) -> None:
+def check_bare_numbers(path: str, spec: Any, readable: Any) -> None:
     """Raises BadInput for a number such as ``every: 300``, which would be read as microseconds.
 
     ``readable`` is the same spec with durations and times as text, which shows where they are.
     """
-    if isinstance(given, Mapping) and isinstance(readable, Mapping):
-        for name, value in given.items():
-            check_bare_numbers(f"{place}.{name}", value, readable.get(name))
-    elif isinstance(given, list | tuple) and isinstance(readable, list):
-        for index, (value, text) in enumerate(zip(given, readable, strict=False)):
-            check_bare_numbers(f"{place}.{index}", value, text)
-    elif isinstance(given, int | float) and isinstance(readable, str) and not is_duration(given):
-        number = int(given)
+    if isinstance(spec, Mapping) and isinstance(readable, Mapping):
+        for name, value in spec.items():
+            check_bare_numbers(f"{path}.{name}", value, readable.get(name))
+    elif isinstance(spec, list | tuple) and isinstance(readable, list):
+        for index, (value, text) in enumerate(zip(spec, readable, strict=False)):
+            check_bare_numbers(f"{path}.{index}", value, text)
+    elif isinstance(spec, int | float) and isinstance(readable, str) and not is_duration(spec):
+        number = int(spec)
         if _DURATION.fullmatch(readable) and (0 < number < MILLISECOND or lacks_unit(number)):
             raise BadInput(
-                f"{place}: {number} has no unit, and as microseconds it is only {readable}",
+                f"{path}: {number} has no unit, and as microseconds it is only {readable}",
                 how_to_write(number, as_text=True),
             )
         if _TIME.fullmatch(readable):

@@ -1,4 +1,4 @@
-"""Checks chains of deployed models, and makes policies of them for the replicas."""
+"""Validates chains of deployed models and builds their serving policies."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ def chains_in(resources: Iterable[Resource]) -> Mapping[str, Resource]:
 
 
 def homes_of_logs(resources: Collection[Resource]) -> dict[str, str]:
-    """The project of each prediction log, by the model family or chain that it is about."""
-    homes = {each.name: each.project for each in resources if each.kind == "ModelFamily"}
-    return homes | {name: chain.project for name, chain in chains_in(resources).items()}
+    """Maps each model family and chain to the project that owns its prediction log."""
+    projects = {each.name: each.project for each in resources if each.kind == "ModelFamily"}
+    return projects | {name: chain.project for name, chain in chains_in(resources).items()}
 
 
 def chain_policies(resources: Collection[Resource]) -> Iterator[ServingPolicy]:
-    """Tells the replicas how models answer together."""
+    """Yields one serving policy per chain, which tells replicas how to combine its models."""
     projects = projects_in(resources)
     for name, chain in sorted(chains_in(resources).items()):
         project = projects[chain.project]
@@ -39,28 +39,28 @@ def chain_policies(resources: Collection[Resource]) -> Iterator[ServingPolicy]:
 
 
 def check_chains(resources: Collection[Resource]) -> None:
-    """Raises DefinitionError for a taken name, and for models that cannot answer together."""
+    """Raises DefinitionError if a chain's name is taken or its models cannot be combined."""
     deployed = served_models(resources)
     families = {each.name: each for each in resources if each.kind == "ModelFamily"}
     taken = families | deployed
     for chain in (each for each in resources if each.kind == "Chain"):
         name = chain.spec["model"] or chain.name
         if name in taken:
-            what = f"{chain.address}: {name} is already the name of {taken[name].address}"
-            raise DefinitionError(what, "Give the chain another name, or set its model.")
+            message = f"{chain.address}: {name} is already the name of {taken[name].address}"
+            raise DefinitionError(message, "Give the chain another name, or set its model.")
         taken = {**taken, name: chain}
         for part in chain.spec["parts"]:
             if part["model"] not in deployed:
-                what = f"{chain.address}: no deployment serves its part {part['model']!r}"
-                raise DefinitionError(what, did_you_mean(part["model"], deployed, "models"))
+                message = f"{chain.address}: no deployment serves its part {part['model']!r}"
+                raise DefinitionError(message, did_you_mean(part["model"], deployed, "models"))
             family = families.get(deployed[part["model"]].spec["family"])
             if chain.spec["weights"] and family and family.spec.get("answer"):
-                what = f"{chain.address}: {part['name']} answers with {family.spec['answer']}"
-                raise DefinitionError(what, "Only single numbers have a mean: leave out weights.")
+                message = f"{chain.address}: {part['name']} outputs {family.spec['answer']}"
+                raise DefinitionError(message, "Only scalars can be averaged. Remove weights.")
 
 
 def is_part_of(other: Resource, resource: Resource) -> bool:
-    """Whether ``other`` is a chain with the model of ``resource``."""
+    """Whether ``other`` is a chain that includes the model served by ``resource``."""
     if (other.kind, resource.kind) != ("Chain", "Deployment"):
         return False
     served = DeploymentSpec.model_validate(resource.spec).served_as

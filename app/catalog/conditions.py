@@ -1,8 +1,7 @@
-"""The language of conditions such as ``metrics.auc > champion.metrics.auc + 0.01``.
+"""Evaluates conditions such as ``metrics.auc > champion.metrics.auc + 0.01``.
 
-It is a small part of Python's grammar. Nothing runs as code: each part of a condition is computed
-here, and whatever has no case below is refused. A value that is not known makes a comparison
-neither true nor false, as in SQL.
+The language is a small subset of Python. Nothing is executed: this module walks the syntax tree and
+rejects unsupported nodes. As in SQL, a comparison with a missing value is neither true nor false.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from tondo.app.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 
 Facts = Mapping[str, Any]
-"""Values by name. A ``defaultdict`` accepts every name, another mapping only those that it has."""
+"""Values by name. A ``defaultdict`` accepts any name; other mappings reject unknown names."""
 Choices = Mapping[str, Collection[str]]
 """The values that a name can have, if they are known."""
 LONGEST = 500
-"""The most characters of a condition, so that neither its depth nor its numbers grow large."""
+"""Maximum length of a condition in characters, which also bounds its depth and its numbers."""
 _COMPARISONS: Mapping[type[ast.cmpop], Callable[[Any, Any], bool]] = {
     ast.Eq: operator.eq,
     ast.NotEq: operator.ne,
@@ -38,7 +37,7 @@ _ARITHMETIC: Mapping[type[ast.operator], Callable[[float, float], float]] = {
     ast.Mult: operator.mul,
     ast.Div: operator.truediv,
 }
-_NUMBER, _TEXT, _TRUTH, _GROUP = "a number", "a text", "true or false", "a group"
+_NUMBER, _TEXT, _TRUTH, _GROUP = "a number", "a string", "true or false", "a group"
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,44 +49,44 @@ class Outcome:
 
     @property
     def text(self) -> str:
-        """The values as people read them."""
+        """The values, formatted for display."""
         return ", ".join(f"{name} is {_shown(value)}" for name, value in self.values.items())
 
 
 def evaluate(condition: str, facts: Facts, choices: Choices = MappingProxyType({})) -> Outcome:
-    """Computes a condition. Raises BadInput for one that ``check`` would refuse."""
-    computed = _Computed(facts, choices)
+    """Evaluates a condition. Raises BadInput if it is invalid."""
+    evaluator = _Computed(facts, choices)
     try:
-        holds = computed.truth(ast.parse(condition.strip(), mode="eval").body)
+        holds = evaluator.truth(ast.parse(condition.strip(), mode="eval").body)
     except (SyntaxError, ValueError) as error:
-        why = getattr(error, "msg", error)
-        raise BadInput(f"{condition!r} is not a condition: {why}", _EXAMPLE) from None
+        reason = getattr(error, "msg", error)
+        raise BadInput(f"{condition!r} is not a condition: {reason}", _EXAMPLE) from None
     except (MemoryError, RecursionError):
         raise BadInput("the condition is nested too deeply", _EXAMPLE) from None
-    return Outcome(holds is True, computed.values)
+    return Outcome(holds is True, evaluator.values)
 
 
 def check(condition: str, examples: Facts, choices: Choices) -> None:
-    """Raises BadInput for a condition that cannot be computed from facts like the examples."""
+    """Raises BadInput if the condition is too long or cannot be evaluated on the example facts."""
     if len(condition) > LONGEST:
-        raise BadInput(f"the condition has {len(condition)} characters, and may have {LONGEST}")
+        raise BadInput(f"the condition has {len(condition)} characters; the limit is {LONGEST}")
     evaluate(condition, examples, choices)
 
 
 _COMPARED = "Use < <= > >= == != between values, or in before a list: family in ['a.b', 'a.c']."
-_EXAMPLE = "Write for example metrics.auc > 0.7 and metrics.auc > champion.metrics.auc."
+_EXAMPLE = "For example: metrics.auc > 0.7 and metrics.auc > champion.metrics.auc."
 
 
 @dataclass(frozen=True, slots=True)
 class _Computed:
-    """Computes the parts of a condition. None is a value that is not known."""
+    """Evaluates a condition's syntax tree. None represents a missing value."""
 
     facts: Facts
     choices: Choices
     values: dict[str, Any] = field(default_factory=dict)
 
     def truth(self, node: ast.expr) -> bool | None:
-        """Whether a part holds. The champion holds if there is one."""
+        """Evaluates a node as a boolean. A group such as ``champion`` is true if it exists."""
         value = self._value(node)
         is_group = isinstance(value, Mapping) and not isinstance(value, defaultdict)
         if isinstance(node, ast.Name) and (value is None or is_group):
@@ -114,8 +113,8 @@ class _Computed:
             case ast.Compare(left=left, ops=ops, comparators=others):
                 sides = zip([left, *others], ops, others, strict=False)
                 return _joined([self._compared(*each) for each in sides], False)
-        allowed = "Use names, numbers, texts, and, or, not, in, < <= > >= == != and + - * /."
-        raise BadInput(f"a condition cannot have {ast.unparse(node)!r}", allowed)
+        allowed = "Use names, numbers, strings, and, or, not, in, < <= > >= == != and + - * /."
+        raise BadInput(f"{ast.unparse(node)!r} is not allowed in a condition", allowed)
 
     def _named(self, node: ast.expr) -> Any:
         """The value of a name such as ``champion.metrics.auc`` or ``labels["my-label"]``."""
@@ -132,72 +131,72 @@ class _Computed:
                 return _member(self._lookup(whole), name, ast.unparse(node))
             case ast.Subscript(value=whole, slice=ast.Constant(value=str() as name)):
                 return _member(self._lookup(whole), name, ast.unparse(node))
-        raise BadInput(f"{ast.unparse(node)!r} has no names in it", _EXAMPLE)
+        raise BadInput(f"{ast.unparse(node)!r} has no attributes", _EXAMPLE)
 
     def _compared(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
-        one = self._single(left)
+        left_value = self._single(left)
         if isinstance(op, ast.In | ast.NotIn) and isinstance(right, ast.List | ast.Tuple):
-            others = [self._beside(left, one, each) for each in right.elts]
-            is_in = _joined([_compare(operator.eq, one, other) for other in others], True)
+            others = [self._beside(left, left_value, each) for each in right.elts]
+            is_in = _joined([_compare(operator.eq, left_value, other) for other in others], True)
             return is_in if is_in is None else is_in == isinstance(op, ast.In)
         if type(op) not in _COMPARISONS:
             raise BadInput(f"{ast.unparse(right)!r} cannot be compared this way", _COMPARED)
-        return _compare(_COMPARISONS[type(op)], one, self._beside(left, one, right))
+        return _compare(_COMPARISONS[type(op)], left_value, self._beside(left, left_value, right))
 
-    def _beside(self, left: ast.expr, one: Any, right: ast.expr) -> Any:
-        """The value of the right side, which must be one that the left side can have."""
-        other = self._single(right)
-        if one is not None:
-            self._of(_kind(one), right, other)
-        for node, beside in ((left, right), (right, left)):
-            known = self.choices.get(ast.unparse(node))
-            if known and isinstance(beside, ast.Constant) and beside.value not in known:
-                what = f"{ast.unparse(node)!r} is never {beside.value!r}"
-                raise BadInput(what, did_you_mean(str(beside.value), known, "values"))
-        return other
+    def _beside(self, left: ast.expr, left_value: Any, right: ast.expr) -> Any:
+        """Evaluates the right operand and checks that it is compatible with the left."""
+        right_value = self._single(right)
+        if left_value is not None:
+            self._of(_kind(left_value), right, right_value)
+        for node, opposite in ((left, right), (right, left)):
+            allowed = self.choices.get(ast.unparse(node))
+            if allowed and isinstance(opposite, ast.Constant) and opposite.value not in allowed:
+                message = f"{ast.unparse(node)!r} is never {opposite.value!r}"
+                raise BadInput(message, did_you_mean(str(opposite.value), allowed, "values"))
+        return right_value
 
     def _single(self, node: ast.expr) -> Any:
-        """A value that can be compared."""
+        """Evaluates a node to a scalar. Raises BadInput for a group."""
         value = self._value(node)
         if isinstance(value, Mapping):
-            what = f"{ast.unparse(node)!r} is a group, which cannot be compared"
-            raise BadInput(what, f"Compare its values. {_EXAMPLE}")
+            message = f"{ast.unparse(node)!r} is a group, which cannot be compared"
+            raise BadInput(message, f"Compare its values. {_EXAMPLE}")
         return value
 
     def _of(self, kind: str, node: ast.expr, value: Any) -> Any:
-        """The value, which must be of a kind if it is known."""
+        """Returns ``value`` after checking that it is None or has the expected type."""
         if value is None or _kind(value) == kind:
             return value
         raise BadInput(f"{ast.unparse(node)!r} is {_kind(value)}, but should be {kind}", _EXAMPLE)
 
 
 def _result(op: ast.operator, left: float, right: float) -> float | None:
-    """The result of an operation; None if there is none, as for a division by zero."""
+    """Applies an arithmetic operator. Returns None on errors such as division by zero."""
     try:
         return _ARITHMETIC[type(op)](left, right)
     except ArithmeticError:
         return None
 
 
-def _compare(compare: Callable[[Any, Any], bool], one: Any, other: Any) -> bool | None:
-    return None if one is None or other is None else compare(one, other)
+def _compare(compare: Callable[[Any, Any], bool], left: Any, right: Any) -> bool | None:
+    return None if left is None or right is None else compare(left, right)
 
 
 def _joined(parts: list[bool | None], is_or: bool) -> bool | None:
-    """``or`` or ``and`` of parts, some of which may be unknown."""
+    """Combines operands with ``or`` or ``and``, using three-valued logic."""
     if is_or in parts:
         return is_or
     return None if None in parts else not is_or
 
 
-def _member(whole: Any, name: str, path: str) -> Any:
-    if whole is None:
+def _member(parent: Any, name: str, path: str) -> Any:
+    if parent is None:
         return None
-    if not isinstance(whole, Mapping):
-        raise BadInput(f"{path!r}: there is nothing in {_kind(whole)}", _EXAMPLE)
-    if name not in whole and not isinstance(whole, defaultdict):
-        raise BadInput(f"there is no {path!r}", did_you_mean(name, whole, "names"))
-    return whole[name]
+    if not isinstance(parent, Mapping):
+        raise BadInput(f"{path!r}: {_kind(parent)} has no attributes", _EXAMPLE)
+    if name not in parent and not isinstance(parent, defaultdict):
+        raise BadInput(f"unknown name {path!r}", did_you_mean(name, parent, "names"))
+    return parent[name]
 
 
 def _kind(value: Any) -> str:

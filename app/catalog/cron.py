@@ -1,8 +1,8 @@
-"""Times of cron expressions in a time zone.
+"""Computes when a cron expression fires in a time zone.
 
-Daylight saving counts as in Debian's cron. A time of day that is skipped in spring comes right
-after the gap, and one that is repeated in autumn comes once, the first time. Expressions with ``*``
-as minute or hour follow elapsed time: ``0 * * * *`` comes every hour, also in the repeated one.
+Daylight saving time is handled as in Debian's cron. A time that is skipped in spring fires right
+after the gap, and a time that repeats in fall fires only the first time. Expressions with ``*`` as
+minute or hour follow elapsed time: ``0 * * * *`` fires every hour, including the repeated hour.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _FIELDS = 5
 
 
 def check_cron(cron: str) -> None:
-    """Raises BadInput if the text is no cron expression of five fields, or never comes true."""
+    """Raises BadInput if ``cron`` is not a five-field cron expression or never fires."""
     try:
         if len(cron.split()) != _FIELDS:
             raise CronSimError(f"It has {len(cron.split())} fields, not {_FIELDS}")
@@ -42,26 +42,28 @@ def check_zone(zone: str) -> None:
     try:
         ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise BadInput(f"{zone!r} is not a time zone", "Write it like America/New_York.") from None
+        raise BadInput(
+            f"{zone!r} is not a time zone", "Use a name such as America/New_York."
+        ) from None
 
 
 def times_after(cron: str, zone: str, moment: int) -> Iterator[int]:
-    """The times after a moment, in order; all in UTC µs."""
+    """Yields the scheduled times after ``moment``, in order (UTC µs)."""
     start = (_EPOCH + timedelta(microseconds=moment)).astimezone(ZoneInfo(zone))
     for following in CronSim(cron, start):
         at = (following - _EPOCH) // _MICROSECOND
-        # In an hour that is repeated, CronSim begins with times of the first one.
+        # During a repeated hour, CronSim starts with times from its first occurrence.
         if at > moment:
             yield at
 
 
-def times_between(cron: str, zone: str, first: int, end: int) -> list[int]:
-    """The times from ``first`` until before ``end`` (UTC µs)."""
-    return list(takewhile(lambda at: at < end, times_after(cron, zone, first - 1)))
+def times_between(cron: str, zone: str, start: int, end: int) -> list[int]:
+    """Returns the scheduled times from ``start`` (inclusive) to ``end`` (exclusive), in UTC µs."""
+    return list(takewhile(lambda at: at < end, times_after(cron, zone, start - 1)))
 
 
 def latest_time(cron: str, zone: str, first: int, now: int) -> int:
-    """The last time until ``now``, where ``first`` is one of the times (UTC µs)."""
+    """Returns the last scheduled time up to ``now``, given the scheduled ``first`` (UTC µs)."""
     span = DAY
     while span < now - first:
         if times := times_between(cron, zone, now - span, now + 1):

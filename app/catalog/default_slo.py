@@ -1,4 +1,4 @@
-"""The availability of a tier 1 project that does not state one, which depends on its history."""
+"""Chooses the default availability SLO without raising it for existing tier 1 projects."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from tondo.app.catalog.specs import ProjectSpec, Slo
 
 
 def with_default_slo(desired: Resource, applied: Resource | None) -> Resource:
-    """The resource as it is to be stored, given the ``applied`` one of its name.
+    """Returns ``desired`` with its default SLO filled in. ``applied`` is the stored resource.
 
-    Tier 1 used to have the default of the other tiers. Applying such a project again must not
-    raise its promise, which could spend its error budget and stop its rollouts.
+    Tier 1 used to have the same default as the other tiers. Reapplying such a project must not
+    raise its SLO, which could exhaust its error budget and block its rollouts.
     """
     if desired.kind != "Project" or "availability" in desired.spec.get("slo", {}):
         return desired

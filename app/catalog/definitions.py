@@ -1,4 +1,4 @@
-"""Feature definitions among the catalog's resources: as a library, and with their current parts."""
+"""Extracts feature definitions from catalog resources and refreshes their nested definitions."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ def in_order(resources: Iterable[Resource]) -> list[Resource]:
 
 
 def _place(resource: Resource) -> tuple[bool, int]:
-    """Joined sources and what reads them come after the views that they are joined with."""
+    """Sort key that puts joined sources and their readers after the views they join."""
     order = {"Entity": 0, "Source": 1, "FeatureView": 2, "RequestView": 3, "FeatureService": 4}
-    definition, place = resource.definition, order[resource.kind]
+    definition, rank = resource.definition, order[resource.kind]
     source = definition.source if isinstance(definition, FeatureView) else definition
-    return place > 2 or (isinstance(source, Source) and bool(source.joins)), place
+    return rank > 2 or (isinstance(source, Source) and bool(source.joins)), rank
 
 
 def definitions_in(resources: Iterable[Resource]) -> list[Definition]:
@@ -41,9 +41,9 @@ def definitions_in(resources: Iterable[Resource]) -> list[Definition]:
 
 
 def library_of(resources: Iterable[Resource], replaced: Iterable[Resource] = ()) -> Library:
-    """The library of all definitions among resources; raises DefinitionError if two conflict.
+    """Builds a library from the resources. Raises DefinitionError if two definitions conflict.
 
-    From ``replaced`` it takes the earlier meanings of views.
+    ``replaced`` supplies the earlier versions of views.
     """
     return Library.from_definitions(definitions_in(resources), views_in(replaced))
 
@@ -66,10 +66,10 @@ def members_of(service: FeatureService) -> set[str]:
 
 
 def with_current_parts(changed: Resource, others: Iterable[Resource]) -> list[Resource]:
-    """A changed definition with the current forms of its parts, and all that contain it.
+    """Returns ``changed`` and every resource that embeds it, with nested definitions refreshed.
 
-    A view, for example, contains its entity and its source. ``others`` are the resources as they
-    are. Raises Conflict if a part does not exist any more.
+    For example, a view embeds its entity and its source. ``others`` are the current resources.
+    Raises Conflict if a nested definition no longer exists.
     """
     if changed.definition is None:
         return [changed]
@@ -86,26 +86,28 @@ def with_current_parts(changed: Resource, others: Iterable[Resource]) -> list[Re
 
 
 def _with_parts(definition: Definition, current: Mapping[str, Definition]) -> Definition:
-    def now(part: Part) -> Part:
+    def refresh(part: Part) -> Part:
         address = f"{type(part).__name__}/{part.name}"
         present = current.get(address)
         if not isinstance(present, type(part)):
-            what = f"{definition.name} needs {address}, which does not exist any more"
-            raise Conflict(what, f"Bring it back first: tondo undo {address}")
+            message = f"{definition.name} needs {address}, which no longer exists"
+            raise Conflict(message, f"Restore it first: tondo undo {address}")
         return present
 
-    def member_now(member: ServiceMember) -> ServiceMember:
+    def refresh_member(member: ServiceMember) -> ServiceMember:
         if isinstance(member, ViewRole):
-            return replace(member, view=now(member.view))
+            return replace(member, view=refresh(member.view))
         if isinstance(member, FeatureView):
-            return now(member)
-        return member if isinstance(member, str) else now(member)
+            return refresh(member)
+        return member if isinstance(member, str) else refresh(member)
 
     if isinstance(definition, Source) and definition.joins:
-        views = [replace(one, view=now(one.view)) for one in definition.joined_views]
+        views = [replace(join, view=refresh(join.view)) for join in definition.joined_views]
         return replace(definition, joins=views)
     if isinstance(definition, FeatureView):
-        return replace(definition, entity=now(definition.entity), source=now(definition.source))
+        return replace(
+            definition, entity=refresh(definition.entity), source=refresh(definition.source)
+        )
     if isinstance(definition, FeatureService):
-        return replace(definition, views=[member_now(member) for member in definition.views])
+        return replace(definition, views=[refresh_member(member) for member in definition.views])
     return definition

@@ -16,7 +16,7 @@ from tondo.features.definitions.views import FeatureService, FeatureView, Reques
 
 
 def dependents_of(resource: Resource, others: Iterable[Resource]) -> list[str]:
-    """The addresses of those resources that need this one, sorted."""
+    """Returns the sorted addresses of the resources that depend on ``resource``."""
     return sorted(
         other.address
         for other in others
@@ -28,12 +28,12 @@ def dependents_of(resource: Resource, others: Iterable[Resource]) -> list[str]:
 
 
 def needs_of(resource: Resource) -> set[str]:
-    """The addresses of the resources that a resource is made of or reads."""
+    """Returns the addresses of a resource's direct dependencies."""
     if is_default_monitor(resource):
-        return set()  # it goes with what it watches
+        return set()  # deleted together with its deployment
     definition = resource.definition
     if isinstance(definition, Source):
-        return {f"FeatureView/{one.view.name}" for one in definition.joined_views}
+        return {f"FeatureView/{join.view.name}" for join in definition.joined_views}
     if isinstance(definition, FeatureView):
         return {f"Entity/{definition.entity.name}", f"Source/{definition.source.name}"}
     if isinstance(definition, FeatureService):
@@ -42,12 +42,12 @@ def needs_of(resource: Resource) -> set[str]:
         reads = (name for feature in definition.features.values() for name in feature.names())
         others = (read[1:] for read in reads if read.startswith("@") and ":" in read)
         return _views(other.partition(":")[0].partition("@")[0] for other in others)
-    named = named_in(resource)
-    return set() if named is None or is_pattern(named[1]) else {"/".join(named)}
+    reference = named_in(resource)
+    return set() if reference is None or is_pattern(reference[1]) else {"/".join(reference)}
 
 
 def named_in(resource: Resource) -> tuple[str, str] | None:
-    """The kind that a resource names in its spec, and the name, which can be a pattern."""
+    """Returns the kind and name (or name pattern) that a resource's spec refers to, if any."""
     if resource.kind not in NAMED:
         return None
     kind, field = naming_field(resource)
@@ -55,7 +55,7 @@ def named_in(resource: Resource) -> tuple[str, str] | None:
 
 
 def naming_field(resource: Resource) -> tuple[str, str]:
-    """The kind that a resource of a kind in ``NAMED`` names, and the field of its spec."""
+    """Returns the kind that a resource refers to and the spec field that holds the reference."""
     if resource.kind == "Rule" and resource.spec.get("when", DRIFT) != DRIFT:
         return "ModelFamily", "given"
     if resource.kind == "Schedule" and resource.spec.get("view"):
@@ -70,7 +70,7 @@ NAMED = {
     "Rule": ("Monitor", "given"),
     "Schedule": ("ModelFamily", "family"),
 }
-"""The kind that a resource usually names in a field of its spec, and that field."""
+"""Maps each kind to the kind it usually refers to and the spec field with that reference."""
 
 
 def _views(names: Iterable[str]) -> set[str]:

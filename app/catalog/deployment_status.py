@@ -1,4 +1,4 @@
-"""What the control loop stores about a deployment between two steps, and shows in its status."""
+"""A deployment's rollout state, which the control loop stores in its status between steps."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ PAUSED, INCONCLUSIVE = "Paused", "Inconclusive"
 DEGRADED, ROLLING_BACK, ROLLED_BACK = "Degraded", "RollingBack", "RolledBack"
 SUPERSEDED = "Superseded"
 IN_STAGE = (SHADOW, CANARY, INCONCLUSIVE)
-"""The phases in which a version is served beside another, unless that is paused."""
+"""Phases in which a new version is served alongside the current version, unless paused."""
 _OUTAGE = "nothing answers: "
 
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """An existing version: its number and the address of its package, or of a part of it."""
+    """A model version's number and the digest of its package or package part."""
 
     version: int
     digest: str
@@ -28,12 +28,15 @@ class Candidate:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of validation; ``refused`` is empty if it passed, ``again`` allows a retry.
+    """The result of validating a version before rollout.
 
-    If it passed with a ``hint``, some of its features are not online yet. ``unfamiliar`` names
-    inputs that are not like those it has learned from. ``answers`` is the kind of the version's
-    answers if they have several numbers. ``transient`` means that a timeout or an outage kept the
-    version from being checked or loaded.
+    Attributes:
+        refused: The reason for rejection; empty if the version passed.
+        hint: The next step. If set after a pass, some features are not online yet.
+        again: Whether validation may be retried.
+        answers: The output kind, if the model outputs several numbers.
+        unfamiliar: The inputs that differ from the training data.
+        transient: Whether a timeout or outage prevented checking or loading the version.
     """
 
     refused: str = ""
@@ -48,8 +51,8 @@ class Verdict:
 class Slot:
     """One replica's report on one model.
 
-    ``evidence`` is what it observed about the model's versions, if several answer, ``generation``
-    that of the state that it serves. ``transient`` says that the ``reason`` is a timeout or an
+    ``evidence`` holds per-version observations while several versions are serving. ``generation``
+    identifies the serving state in use. ``transient`` is true if ``reason`` is a timeout or an
     outage. A model that is ready but not ``loaded`` is loaded on demand.
     """
 
@@ -63,28 +66,31 @@ class Slot:
     loaded: bool = True
 
     def serves(self, candidate: Candidate) -> bool:
-        """Whether the replica is ready to answer with this version."""
+        """Whether the replica is ready to serve this version."""
         return self.ready and (self.version, self.digest) == (candidate.version, candidate.digest)
 
 
 Replica = Mapping[str, Slot]
 Counts = Mapping[str, Mapping[str, int]]
-"""Numbers of requests, by arm and by what became of them."""
+"""Request counts by arm and outcome."""
 
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """What the control loop stores about a deployment between two steps.
+    """A deployment's rollout state, stored between control loop steps.
 
-    ``target`` is the version to roll out, ``serving`` the last version that was steady,
-    ``previous`` the one before it. ``since`` is when the phase began, UTC µs. ``apart`` describes
-    the model's dedicated replicas, if it has some or should have.
-
-    While the target is served beside the current version, ``stage`` is the number of the rollout's
-    stage, which began at ``began`` and may be ``paused``. Otherwise it is negative.
-    ``counts`` is what the latest stage has shown about each version. ``retries`` counts how often
-    the target was tried again after a temporary failure. ``outage`` says why no replica is known to
-    answer, in any phase, although there is a version to serve.
+    Attributes:
+        target: The version to roll out.
+        serving: The last version that reached Steady.
+        previous: The steady version before ``serving``.
+        since: When the phase started (UTC µs).
+        apart: The state of the model's dedicated replicas, if it has or needs any.
+        stage: The rollout stage while both versions are served; otherwise negative.
+        began: When the stage started (UTC µs).
+        paused: Whether the stage is paused.
+        counts: Each version's request counts in the latest stage.
+        retries: How often the target was retried after a transient failure.
+        outage: Why no replica is responding although there is a version to serve, in any phase.
     """
 
     phase: str = PENDING
@@ -107,12 +113,12 @@ class Progress:
 
     @property
     def is_serving(self) -> bool:
-        """Whether a version answers requests."""
+        """Whether any version is serving requests."""
         return self.pushed is not None and not self.outage
 
     @property
     def shown(self) -> str:
-        """The phase as people see it."""
+        """The phase to display, which is Paused during a pause."""
         return PAUSED if self.paused else self.phase
 
     @property
@@ -144,7 +150,7 @@ def enter(
     hint: str = "",
     operator_message: str = "",
 ) -> Progress:
-    """Enters a phase, with its start time unless it is the same as before."""
+    """Returns ``progress`` in the given phase. The start time resets only if the phase changes."""
     since = progress.since if progress.phase == phase else now
     return replace(
         progress,
@@ -188,10 +194,10 @@ def _what_answers(progress: Progress) -> str:
 
 
 def _detail(progress: Progress) -> dict[str, Any]:
-    """Progress as JSON-able data."""
+    """Serializes the progress for the status detail."""
     is_timed = progress.stage >= 0 or (progress.phase == VALIDATING and progress.began)
     verdict = progress.verdict and asdict(progress.verdict)
-    # Beside the verdict, in which earlier releases accept no unknown field.
+    # Stored outside the verdict, because earlier releases reject unknown fields there.
     is_transient = verdict.pop("transient") if verdict else False
     if verdict:
         del verdict["answers"]

@@ -1,4 +1,4 @@
-"""What differs between two forms of a resource, field by field, as its author writes them."""
+"""Computes field-by-field diffs between two versions of a resource."""
 
 from __future__ import annotations
 
@@ -25,26 +25,26 @@ from tondo.features.language.expressions import Expr
 
 _DURATIONS = frozenset({"hop", "keep", "lag", "lateness", "max_staleness", "ttl"})
 _DERIVED = frozenset({"name", "keys", "types", "joined"})
-"""The name is that of the resource, and the others follow from other fields."""
+"""Fields omitted from diffs, because they repeat the resource name or derive from other fields."""
 _WIDTH = 92
 """A longer line, indented, would not fit on a page of 100 columns."""
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One field that differs; None means that a side does not have it, or has it empty."""
+    """A changed field. None means that the field is missing or empty on that side."""
 
     field: str
     old: Any
     new: Any
 
     def data(self) -> FieldDifference:
-        """As JSON-able data."""
+        """Returns the difference as a JSON-serializable dict."""
         return {"field": self.field, "old": self.old, "new": self.new}
 
 
 def differences(old: Resource | None, new: Resource | None) -> tuple[Difference, ...]:
-    """The fields that differ; None is a resource that does not exist."""
+    """Returns the fields that differ. Pass None for a resource that does not exist."""
     before, after = _fields_of(old), _fields_of(new)
     names = dict.fromkeys([*after, *before])
     pairs = (Difference(name, before.get(name), after.get(name)) for name in names)
@@ -52,7 +52,7 @@ def differences(old: Resource | None, new: Resource | None) -> tuple[Difference,
 
 
 def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]:
-    """The addresses of the definitions that both forms contain, and that have changed.
+    """Returns the addresses of nested definitions that changed between ``old`` and ``new``.
 
     A view, for example, contains its entity and its source.
     """
@@ -63,7 +63,7 @@ def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]
 def changed_fields(
     changes: Iterable[ResourceChange], before: Iterable[Resource], after: Iterable[Resource]
 ) -> list[ResourceDiff]:
-    """The changes of a plan, as data, each with the fields and the parts that change."""
+    """Returns a plan's changes, each with its changed fields and nested definitions."""
     old, new = ({resource.address: resource for resource in side} for side in (before, after))
     new = {address: with_default_slo(each, old.get(address)) for address, each in new.items()}
     changed: list[ResourceDiff] = []
@@ -87,13 +87,13 @@ def _fields_of(resource: Resource | None) -> dict[str, Any]:
     if resource is None:
         return {}
     definition = resource.definition
-    about = {"project": resource.project, "labels": resource.labels, "origin": resource.origin}
+    metadata = {"project": resource.project, "labels": resource.labels, "origin": resource.origin}
     if definition is not None:
         content = _defined(definition)
     else:
-        about = {"owner": resource.owner, "description": resource.description, **about}
+        metadata = {"owner": resource.owner, "description": resource.description, **metadata}
         content = _flat("spec", readable_spec(resource.kind, resource.spec))
-    pairs = (*content, *_flat("metadata", about))
+    pairs = (*content, *_flat("metadata", metadata))
     return {name: value for name, value in pairs if value not in (None, "", [])}
 
 
@@ -106,13 +106,13 @@ def _defined(definition: Definition) -> Iterator[tuple[str, Any]]:
             yield from _flat(part.name, value)
 
 
-def _flat(place: str, value: Any) -> Iterator[tuple[str, Any]]:
-    """The value, or those inside a mapping, each with its place."""
+def _flat(path: str, value: Any) -> Iterator[tuple[str, Any]]:
+    """Flattens nested mappings into (dotted path, value) pairs."""
     if isinstance(value, Mapping):
         for name, inner in value.items():
-            yield from _flat(f"{place}.{name}", inner)
+            yield from _flat(f"{path}.{name}", inner)
     else:
-        yield place, _plain(value)
+        yield path, _plain(value)
 
 
 def _plain(value: Any) -> Any:
@@ -123,24 +123,24 @@ def _plain(value: Any) -> Any:
         return f"{value.view.name} as {value.role}{keys}"
     if isinstance(value, list | tuple):
         return [_plain(item) for item in value]
-    return getattr(value, "name", value)  # of a definition inside this one
+    return getattr(value, "name", value)  # nested definitions are shown by name
 
 
 def _parts_of(resource: Resource | None) -> dict[str, Any]:
     definition = resource.definition if resource is not None else None
     parts: list[Any] = []
     if isinstance(definition, Source):
-        parts = [one.view for one in definition.joined_views]
+        parts = [join.view for join in definition.joined_views]
     elif isinstance(definition, FeatureView):
         parts = [definition.entity, definition.source]
     elif isinstance(definition, FeatureService):
         parts = [m.view if isinstance(m, ViewRole) else m for m in definition.views]
-    named = (part for part in parts if not isinstance(part, str))
-    return {f"{type(part).__name__}/{part.name}": to_data(part) for part in named}
+    definitions = (part for part in parts if not isinstance(part, str))
+    return {f"{type(part).__name__}/{part.name}": to_data(part) for part in definitions}
 
 
 def difference_lines(fields: Iterable[FieldDifference]) -> list[str]:
-    """Differences, as data, for a terminal: one line for each, or three if that would be long."""
+    """Formats differences for a terminal: one line each, or three for long values."""
     return [line for each in fields for line in _lines_of(each["field"], each["old"], each["new"])]
 
 

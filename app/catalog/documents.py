@@ -60,7 +60,7 @@ def _condition(condition: Condition) -> ResourceCondition:
 
 
 def resource_data(resource: Resource) -> dict[str, Any]:
-    """A resource as data; ``resource_from`` reads it back."""
+    """Serializes a resource to a dict that ``resource_from`` can read."""
     return {name: getattr(resource, name) for name in _RESOURCE}
 
 
@@ -70,7 +70,7 @@ def resource_from(data: Mapping[str, Any]) -> Resource:
 
 
 def status_data(status: Status) -> dict[str, Any]:
-    """A status as data; ``status_from`` reads it back."""
+    """Serializes a status to a dict that ``status_from`` can read."""
     return {
         "observed_generation": status.observed_generation,
         "phase": status.phase,

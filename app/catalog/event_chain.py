@@ -1,4 +1,4 @@
-"""The hash chain over the catalog's events, which reveals every later change of the record."""
+"""A hash chain over the catalog's events, which makes the audit log tamper-evident."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from tondo.training.gallery.database import Connection
 FORMAT = 2
 """The version of the catalog's format; since version 2 its events are chained."""
 CONTENT = "content"
-"""The key in an event's data of the digest of the resource that was written."""
+"""The event data key that holds the digest of the written resource."""
 SEAL = "seal"
-"""The action of the event that ends the record of an earlier release."""
+"""The action of the event that seals an audit log written by an earlier release."""
 _ROWS = (
     "SELECT position, at, kind, name, action, actor, generation, data, previous, hash FROM events"
 )
@@ -27,9 +27,10 @@ _ROWS = (
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """The number of events, and the time (UTC µs) since which the chain vouches for them.
+    """The result of verifying the audit log.
 
-    ``since`` is 0 if it does from the first event on, and None if no event is chained yet.
+    ``events`` is the event count. ``since`` is the time (UTC µs) from which the hash chain protects
+    events: 0 if it covers all of them, None if it covers none yet.
     """
 
     events: int
@@ -65,7 +66,7 @@ def append(
 def upgrade(db: Connection, now: int) -> None:
     """Chains the events that an earlier release wrote, inside the caller's transaction.
 
-    One more event ends them, with the digests of all resources as they are now.
+    A final seal event records the current digest of every resource.
     """
     if db.format_version() >= FORMAT:
         return
@@ -86,7 +87,7 @@ def upgrade(db: Connection, now: int) -> None:
 
 
 def verify(db: Connection) -> Verified:
-    """Checks the chain, and that each resource is the one that was last recorded.
+    """Verifies the hash chain and checks each resource against its last recorded digest.
 
     Raises DamagedData at the first event that was changed, removed or added.
     """
@@ -99,7 +100,7 @@ def verify(db: Connection) -> Verified:
     recorded, stored = _recorded(db), _digests(db)
     for address in sorted(recorded.keys() | stored.keys()):
         if recorded.get(address) != stored.get(address):
-            raise DamagedData(f"{address} is not as the audit log recorded it", _RESTORE)
+            raise DamagedData(f"{address} does not match the audit log", _RESTORE)
     seal = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
     return Verified(count, seal[0] or 0)
 
@@ -108,7 +109,7 @@ _RESTORE = "Compare it with a backup."
 
 
 def digest(resource: bytes) -> str:
-    """Identifies a resource as it is stored."""
+    """Returns the SHA-256 digest of a serialized resource."""
     return hashlib.sha256(resource).hexdigest()
 
 
@@ -143,6 +144,6 @@ def _entry(row: tuple[Any, ...]) -> AuditEntry:
     try:
         content = orjson.loads(data)
     except orjson.JSONDecodeError:
-        content = None  # which no hash fits
+        content = None  # fails the hash check
     sealed = {"generation": generation, "data": content}
     return AuditEntry(position, at, actor, action, f"{kind}/{name}", sealed, previous, seal)

@@ -16,12 +16,13 @@ WAITING, REFUSED, RUNNING, STOPPED = "Waiting", "Refused", "Running", "Stopped"
 
 @dataclass(frozen=True, slots=True)
 class Course:
-    """What the control loop stores about an experiment. Times are UTC µs.
+    """An experiment's state, stored between control loop steps. Times are UTC µs.
 
-    ``versions`` are those that its arms have had since it ``began``, or that were refused when it
-    ``ended``. In its layer, its units start at ``place``, which is between 0 and 1. ``adapted`` has
-    the times from which its arms have had other shares than those of the spec. ``assigned``
-    identifies the settings that say who gets which version.
+    Attributes:
+        versions: The versions that the arms have used since the start, or that were rejected.
+        place: The offset of the experiment's units in its layer, between 0 and 1.
+        adapted: Each change to the arms' traffic fractions, with the time it took effect.
+        assigned: A fingerprint of the settings that assign units to versions.
     """
 
     phase: str = WAITING
@@ -36,14 +37,14 @@ class Course:
     assigned: str = ""
 
     def shares(self, spec: ExperimentSpec) -> list[tuple[int, tuple[float, ...]]]:
-        """The shares of the arms, each with the time from which they have held."""
+        """Returns the history of the arms' traffic fractions as (start time, fractions) pairs."""
         return [(self.began, tuple(arm.share for arm in spec.arms)), *self.adapted]
 
 
-def stopped(course: Course, why: str, now: int) -> Course:
-    """The experiment ends, unless it has done so, and the current version answers everybody."""
-    ended = course.ended if course.phase == STOPPED else now
-    return replace(course, phase=STOPPED, ended=ended, message=why, hint="")
+def stopped(state: Course, reason: str, now: int) -> Course:
+    """Marks the experiment as stopped, so that the current version serves all traffic."""
+    ended = state.ended if state.phase == STOPPED else now
+    return replace(state, phase=STOPPED, ended=ended, message=reason, hint="")
 
 
 def has_stopped(stored: Stored) -> bool:
@@ -52,23 +53,23 @@ def has_stopped(stored: Stored) -> bool:
 
 
 def course_in(stored: Stored) -> Course:
-    """The course of an experiment, which begins again if its units or versions have changed."""
-    spec, course = ExperimentSpec.model_validate(stored.resource.spec), course_of(stored.status)
+    """Returns an experiment's state, which resets if its assignment settings have changed."""
+    spec, state = ExperimentSpec.model_validate(stored.resource.spec), course_of(stored.status)
     assigned = fingerprint_of(spec.model_dump(mode="json", include=_ASSIGNING))
-    if course.assigned and course.assigned != assigned:
-        course = Course()
-    return replace(course, generation=stored.generation, assigned=assigned)
+    if state.assigned and state.assigned != assigned:
+        state = Course()
+    return replace(state, generation=stored.generation, assigned=assigned)
 
 
 _ASSIGNING = {"model", "arms", "by", "layer", "shadow", "start"}
-"""The settings that say who gets which version."""
+"""The settings that determine how units are assigned to versions."""
 
 
 def course_of(status: Status) -> Course:
-    """The course stored in a status."""
+    """Reads an experiment's state from its status."""
     if not status.phase:
         return Course()
-    shown, detail = status.condition(RUNNING), dict(status.detail)
+    running, detail = status.condition(RUNNING), dict(status.detail)
     versions = tuple(Candidate(**each) for each in detail.pop("versions"))
     adapted = tuple((since, tuple(shares)) for since, shares in detail.pop("adapted", ()))
     return Course(
@@ -76,25 +77,25 @@ def course_of(status: Status) -> Course:
         status.observed_generation,
         versions,
         **detail,
-        message=shown.message if shown else "",
-        hint=shown.hint if shown else "",
+        message=running.message if running else "",
+        hint=running.hint if running else "",
         adapted=adapted,
     )
 
 
-def status_of_course(course: Course, before: Status, now: int) -> Status:
-    """The course as a status, with the condition Running."""
-    phase = course.phase
-    running = Condition(RUNNING, phase == RUNNING, phase, course.message, hint=course.hint)
+def status_of_course(state: Course, before: Status, now: int) -> Status:
+    """Converts an experiment's state to a status with a Running condition."""
+    phase = state.phase
+    running = Condition(RUNNING, phase == RUNNING, phase, state.message, hint=state.hint)
     detail: Mapping[str, Any] = {
-        "versions": [asdict(each) for each in course.versions],
-        "place": course.place,
-        "began": course.began,
-        "ended": course.ended,
-        "assigned": course.assigned,
-        **({"adapted": course.adapted} if course.adapted else {}),
+        "versions": [asdict(each) for each in state.versions],
+        "place": state.place,
+        "began": state.began,
+        "ended": state.ended,
+        "assigned": state.assigned,
+        **({"adapted": state.adapted} if state.adapted else {}),
     }
-    return Status(course.generation, phase, (running.since(before, now),), detail)
+    return Status(state.generation, phase, (running.since(before, now),), detail)
 
 
 def tries(other: Resource, resource: Resource) -> bool:

@@ -1,4 +1,4 @@
-"""Writes features as one line of text, the way that users define them."""
+"""Formats a feature definition on one line, in the syntax that users write."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ def written(feature: Aggregation | Expr) -> str:
     """A feature's definition as one line of text."""
     if isinstance(feature, Expr):
         return _expression(feature)
-    inside = [] if feature.of is None else [_expression(feature.of)]
-    inside += [] if feature.k is None else [f"k={feature.k}"]
-    inside += [str(list(feature.quantiles))] if feature.quantiles else []
-    text = f"{feature.kind}({', '.join(inside)})"
+    arguments = [] if feature.of is None else [_expression(feature.of)]
+    arguments += [] if feature.k is None else [f"k={feature.k}"]
+    arguments += [str(list(feature.quantiles))] if feature.quantiles else []
+    text = f"{feature.kind}({', '.join(arguments)})"
     text += f".over({duration(feature.window)})" if feature.window is not None else ""
     text += f".where({_expression(feature.condition)})" if feature.condition is not None else ""
     return text + (f".by({feature.group})" if feature.group is not None else "")

@@ -17,14 +17,13 @@ from tondo.app.times import written
 
 CREATE, UPDATE, DELETE = "create", "update", "delete"
 CHANGES = (CREATE, UPDATE, DELETE)
-"""The events that change what is wanted; all others record what the platform did."""
+"""Actions that change the desired state. All other events record what the platform did."""
 
 
 def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
-    """The events of a resource as data, oldest first.
+    """Returns a resource's events, oldest first.
 
-    ``fields`` are the differences that an update made. They are missing if the resource of that
-    time was not kept.
+    Update events list their changes under ``fields``, unless the old resource was not retained.
     """
     stored, history = catalog.find(kind, name), []
     after = None if stored is None else stored.resource
@@ -45,44 +44,46 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
 
 
 def earlier(catalog: Catalog, kind: str, name: str, generation: int | None) -> tuple[int, Resource]:
-    """The number of an earlier generation, and the resource as it is now, with its spec of then.
+    """Returns an earlier generation's number and the resource with that generation's spec.
 
-    The default is the generation before the current one, or the last one of a deleted resource.
-    Raises NotFound if there was no such generation, or if it was not kept.
+    Defaults to the previous generation, or to the last generation of a deleted resource. Raises
+    NotFound if the generation does not exist or was not retained.
     """
-    now, events = catalog.find(kind, name), catalog.events(kind, name)
-    if now is None and not events:
+    current, events = catalog.find(kind, name), catalog.events(kind, name)
+    if current is None and not events:
         catalog.get(kind, name)
-    kept = _generations(events, now)
-    number = (max(kept) - (now is not None)) if generation is None else generation
-    if number not in kept:
-        what = "earlier generation" if generation is None else f"generation {number}"
-        raise NotFound(f"{kind}/{name} has no {what}", f"It has generations 1 to {max(kept)}.")
-    was = kept[number]
-    if was is None:
-        others = ", ".join(str(n) for n, resource in kept.items() if resource is not None)
+    generations = _generations(events, current)
+    number = (max(generations) - (current is not None)) if generation is None else generation
+    if number not in generations:
+        label = "earlier generation" if generation is None else f"generation {number}"
         raise NotFound(
-            f"generation {number} of {kind}/{name} was not kept: it was replaced by a release "
-            "that kept only feature definitions",
-            f"Generations that were kept: {others or 'none'}.",
+            f"{kind}/{name} has no {label}", f"It has generations 1 to {max(generations)}."
         )
-    if now is None:
-        return number, was
-    restored = replace(now.resource, spec=was.spec)
+    previous = generations[number]
+    if previous is None:
+        others = ", ".join(str(n) for n, resource in generations.items() if resource is not None)
+        raise NotFound(
+            f"generation {number} of {kind}/{name} was not retained: it was replaced by a release "
+            "that retained only feature definitions",
+            f"Available generations: {others or 'none'}.",
+        )
+    if current is None:
+        return number, previous
+    restored = replace(current.resource, spec=previous.spec)
     if kind in DEFINITIONS:  # which have their own owner and description
-        restored = replace(restored, owner=was.owner, description=was.description)
+        restored = replace(restored, owner=previous.owner, description=previous.description)
     return number, restored
 
 
-def _generations(events: Sequence[Event], now: Stored | None) -> dict[int, Resource | None]:
-    """Each generation since the resource was last created, None if it was not kept."""
-    kept: dict[int, Resource | None] = {}
+def _generations(events: Sequence[Event], current: Stored | None) -> dict[int, Resource | None]:
+    """Returns each generation since the resource was last created; None if not retained."""
+    generations: dict[int, Resource | None] = {}
     latest = 0
     for event in events:
         if event.action == CREATE:
-            kept, latest = {}, 1
+            generations, latest = {}, 1
         elif event.action == DELETE:
-            kept[event.generation] = event.was
+            generations[event.generation] = event.was
         elif event.action == UPDATE and event.generation > latest:
-            kept[latest], latest = event.was, event.generation
-    return kept if now is None else {**kept, now.generation: now.resource}
+            generations[latest], latest = event.was, event.generation
+    return generations if current is None else {**generations, current.generation: current.resource}

@@ -1,4 +1,4 @@
-"""The kinds of resources, by their names."""
+"""Lists the resource kinds and parses their names."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ KINDS = (
 
 
 def kind_of(text: str) -> str:
-    """The kind that a text names: any case, singular or plural, with or without dashes."""
-    name = text.translate({ord(sign): None for sign in "-_ "}).lower()
+    """Parses a resource kind in any case, singular or plural, with or without dashes."""
+    name = text.translate({ord(char): None for char in "-_ "}).lower()
     for kind in KINDS:
         lower = kind.lower()
         if name in (lower, f"{lower}s", f"{lower.removesuffix('y')}ies", f"{lower}es"):
@@ -34,6 +34,6 @@ def kind_of(text: str) -> str:
     raise unknown_kind(text)
 
 
-def unknown_kind(kind: str, place: str = "") -> BadInput:
+def unknown_kind(kind: str, prefix: str = "") -> BadInput:
     """The error for a kind that does not exist."""
-    return BadInput(f"{place}there is no kind {kind!r}", did_you_mean(kind, KINDS, "kinds"))
+    return BadInput(f"{prefix}unknown kind {kind!r}", did_you_mean(kind, KINDS, "kinds"))

@@ -21,7 +21,7 @@ def find_version(gallery: Gallery, text: str) -> ModelVersion:
 
 
 def check_family(gallery: Gallery, family: str) -> None:
-    """Raises NotFound with the nearest names for a family without versions."""
+    """Raises NotFound, suggesting similar names, if the model family has no versions."""
     gallery.get(family, 1)
 
 

@@ -1,4 +1,4 @@
-"""Names belong to projects: finds the stored name behind the one that a project uses.
+"""Resolves project-scoped names to the globally unique names stored in the catalog.
 
 A name that no other project uses is stored as written. Otherwise it is stored as ``project.name``,
 while the project's own files still say ``name``. ``project/name`` is never ambiguous.
@@ -54,7 +54,7 @@ __all__ = [
 ]
 
 STORED = "*"
-"""Stands for a project that names everything as it is stored."""
+"""A placeholder project that turns off name resolution: names are used as stored."""
 _REFERENCES: Mapping[str, Mapping[str, str]] = {
     "Deployment": {"family": "ModelFamily"},
     "Experiment": {"model": MODEL},
@@ -63,11 +63,11 @@ _REFERENCES: Mapping[str, Mapping[str, str]] = {
     "Rule": {"given": "Monitor"},
     "Schedule": {"family": "ModelFamily", "view": VIEW},
 }
-"""The fields of each kind that name something, and what."""
+"""For each kind, the spec fields that hold references and the namespace of each."""
 
 
 class Names:
-    """The names of projects, as far as a ``caller`` can see them.
+    """Resolves project-scoped names among the resources visible to ``caller``.
 
     ``former`` are deleted and replaced resources, oldest first; see ``NameAllocator``.
     """
@@ -92,7 +92,7 @@ class Names:
         return NameAllocator(self._resources, self._former, self.visibility)
 
     def own(self, project: str, space: str, name: str) -> str:
-        """The stored name of what a project calls ``name``, also if it is new."""
+        """Returns the stored name for a project's ``name``, allocating it if it is new."""
         stored = self.existing(project, space, name)
         return stored or self._allocator.allocate(project, space, name)
 
@@ -105,7 +105,7 @@ class Names:
         return self._allocator.allocate(project, MODEL, stored or name, "Chain")
 
     def existing(self, project: str, space: str, name: str) -> str | None:
-        """The stored name of what a project calls ``name``, or None if it has no such thing."""
+        """Returns the stored name for a project's ``name``, or None if it does not exist."""
         return self._stored.get((space, name), {}).get(project)
 
     def is_visible(self, space: str, name: str) -> bool:
@@ -113,7 +113,7 @@ class Names:
         return name in self._stored.get((space, name), {}).values()
 
     def features(self, refs: str, project: str = "") -> str:
-        """The same for a service, or for views in ``view:feature,view@fingerprint:*``."""
+        """Resolves a feature service name, or the views in ``view:feature,view@fingerprint:*``."""
         if ":" not in refs:
             return self.meant("FeatureService", refs, project)
         parts = (part.strip().partition(":") for part in refs.split(","))
@@ -122,7 +122,7 @@ class Names:
         )
 
     def thing(self, ref: str, project: str = "") -> str:
-        """The same for a service, a view, ``view:feature`` or a source, whatever it is."""
+        """Resolves a reference to a feature service, view, ``view:feature`` or source."""
         name, colon, feature = ref.partition(":")
         if colon:
             return f"{self.meant(VIEW, name, project)}:{feature}"
@@ -131,9 +131,9 @@ class Names:
         return self.meant(space, name, project) if space else ref
 
     def meant(self, space: str, text: str, project: str = "") -> str:
-        """The stored name behind ``name`` or ``project/name``, as seen from a project.
+        """Resolves ``name`` or ``project/name`` to its stored name, relative to ``project``.
 
-        A view can be one of its meanings: ``view@fingerprint``.
+        A view may be pinned to a version: ``view@fingerprint``.
         An unknown name is returned unchanged. Raises BadInput if only other projects use it and
         there are several, and NotFound if the project before the slash does not use it.
         """
@@ -143,27 +143,27 @@ class Names:
             view, _, fingerprint = text.partition("@")
             return f"{self.meant(space, view, project)}@{fingerprint}"
         owner, slash, name = text.partition("/")
-        known = self._stored.get((space, name if slash else text), {})
-        if slash and owner not in known:
+        by_project = self._stored.get((space, name if slash else text), {})
+        if slash and owner not in by_project:
             if not self.visibility.has_role(Role.VIEWER, owner):
                 hint = "Check the name, and that you have access to its project."
                 raise NotFound(f'"{text}" not found', hint)
             names = [
                 short
-                for (each, short), projects in self._stored.items()
-                if each == space and owner in projects
+                for (namespace, short), projects in self._stored.items()
+                if namespace == space and owner in projects
             ]
             raise NotFound(f"project {owner!r} has no {name!r}", did_you_mean(name, names, "names"))
-        if slash or project in known:
-            return known[owner if slash else project]
-        if len(known) > 1:
-            both = " and ".join(f"{home}/{text}" for home in sorted(known))
-            raise BadInput(f"{text!r} could be {both}", "Use one of these names.")
-        return next(iter(known.values()), text)
+        if slash or project in by_project:
+            return by_project[owner if slash else project]
+        if len(by_project) > 1:
+            options = " and ".join(f"{home}/{text}" for home in sorted(by_project))
+            raise BadInput(f"{text!r} could be {options}", "Use one of these names.")
+        return next(iter(by_project.values()), text)
 
 
 def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
-    """The views as other projects name them: ``project/view``."""
+    """Returns the feature views renamed to ``project/view``, as other projects refer to them."""
     return [
         replace(view, name=f"{prefix_for(resource.project)}/{short_name(view.name)}")
         for resource in resources
@@ -177,34 +177,46 @@ def with_own_names(
     caller: Identity | None = None,
     former: Iterable[Resource] = (),
 ) -> list[Resource]:
-    """The resources of projects under names that no other project has; see ``Names``.
+    """Returns the resources with globally unique stored names; see ``Names``.
 
     A project that was renamed in its folder keeps the names that it had. Raises BadInput for a
     reference that several projects could mean, and NotFound for an unknown ``project/name`` or for
     a reference that is hidden from the caller.
     """
     stored = list(current)
-    places = {each.origin: each.name for each in stored if each.kind == "Project" and each.origin}
-    moved = {
-        places[each.origin]: each.name
-        for each in resources
-        if each.kind == "Project" and places.get(each.origin, each.name) != each.name
+    project_by_origin = {
+        resource.origin: resource.name
+        for resource in stored
+        if resource.kind == "Project" and resource.origin
     }
-    placed = (replace(each, project=moved.get(each.project, each.project)) for each in stored)
-    names = Names(placed, caller, former)
-    together = {(each.project, *name) for each in resources for name in names_of(each)}
+    moved = {
+        project_by_origin[resource.origin]: resource.name
+        for resource in resources
+        if resource.kind == "Project"
+        and project_by_origin.get(resource.origin, resource.name) != resource.name
+    }
+    existing = (
+        replace(resource, project=moved.get(resource.project, resource.project))
+        for resource in stored
+    )
+    names = Names(existing, caller, former)
+    together = {(resource.project, *name) for resource in resources for name in names_of(resource)}
     accepted: set[tuple[str, str]] = set()
     if not names.visibility.is_complete:
-        accepted = {(each.project, name) for each in stored for name in _named_by(each)}
-        accepted |= {(each.project, role) for each in resources for role in _roles_in(each)}
+        accepted = {(resource.project, name) for resource in stored for name in _named_by(resource)}
+        accepted |= {
+            (resource.project, role) for resource in resources for role in _roles_in(resource)
+        }
     tables: dict[tuple[str, str], str] = {}
     renamed = {}
     # Sources come first, because experiments name their tables.
-    for index, each in sorted(enumerate(resources), key=lambda pair: pair[1].kind != "Source"):
-        renamed[index] = _Renaming(each, names, together, accepted, tables).renamed()
-        if each.kind == "Source":
-            written, kept = (one.spec["definition"]["table"] for one in (each, renamed[index]))
-            tables[each.project, written] = kept
+    for index, resource in sorted(enumerate(resources), key=lambda pair: pair[1].kind != "Source"):
+        renamed[index] = _Renaming(resource, names, together, accepted, tables).renamed()
+        if resource.kind == "Source":
+            declared_table, stored_table = (
+                source.spec["definition"]["table"] for source in (resource, renamed[index])
+            )
+            tables[resource.project, declared_table] = stored_table
     return [renamed[index] for index in range(len(resources))]
 
 
@@ -230,11 +242,11 @@ def _split_version(reference: str) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class _Renaming:
-    """Replaces the names that a project writes in a resource by stored ones.
+    """Replaces the project-scoped names in a resource with stored names.
 
-    ``together`` has the project, namespace and name of everything that is applied with it.
-    ``accepted`` has the references of each project that need not resolve. ``tables`` has the
-    stored names of the tables of those sources, by project and written name.
+    ``together`` holds the (project, namespace, name) of everything in the same apply. ``accepted``
+    holds the references that need not resolve. ``tables`` maps (project, table) to the stored table
+    name for the sources being applied.
     """
 
     resource: Resource
@@ -265,13 +277,13 @@ class _Renaming:
         return self.names.own(self.project, space, name)
 
     def _shareable(self, space: str, name: str) -> str:
-        """A table, stream or layer, which a project can share with one that the caller can see."""
+        """Resolves a table, stream or layer, which may be shared with any visible project."""
         if stored := self.names.existing(self.project, space, name):
             return stored
         return name if self.names.is_visible(space, name) else self._own(space, name)
 
     def _meant(self, space: str, text: str) -> str:
-        """The stored name behind a reference.
+        """Resolves a reference to its stored name.
 
         A caller who cannot see all projects gets the same error for a hidden name as for an unused
         one. Accepting an unused name would tie the resource to the next project that uses it.
@@ -307,8 +319,8 @@ class _Renaming:
             ]
         if resource.kind == "Deployment":
             spec["model"] = self._public_name(spec["model"], spec["family"])
-            if stand_in := spec["fallback"]["model"]:
-                spec["fallback"] = {**spec["fallback"], "model": self._meant(MODEL, stand_in)}
+            if fallback := spec["fallback"]["model"]:
+                spec["fallback"] = {**spec["fallback"], "model": self._meant(MODEL, fallback)}
         if resource.kind == "Experiment":
             spec |= self._experiment(spec, stored_name)
         if spec.get("upstream"):
@@ -337,26 +349,35 @@ class _Renaming:
         stored = stored or self.names.existing(self.project, TABLE, table)
         return {**metric, "table": stored} if stored else metric
 
-    def _definition(self, one: Any) -> Any:
-        """A definition with its own name, and those of all that it contains."""
-        if isinstance(one, Entity):
-            return replace(one, name=self._defined("Entity", one.name))
-        if isinstance(one, Source):
-            return self._source(one)
-        if isinstance(one, FeatureView):
-            entity, source = self._definition(one.entity), self._definition(one.source)
-            return replace(one, name=self._defined(VIEW, one.name), entity=entity, source=source)
-        if isinstance(one, ViewRole):
-            return replace(one, view=self._definition(one.view))
-        if isinstance(one, RequestView):
-            reads = (read for expr in one.features.values() for read in read_features(expr))
+    def _definition(self, definition: Any) -> Any:
+        """Returns a definition with stored names, including in nested definitions."""
+        if isinstance(definition, Entity):
+            return replace(definition, name=self._defined("Entity", definition.name))
+        if isinstance(definition, Source):
+            return self._source(definition)
+        if isinstance(definition, FeatureView):
+            entity, source = (
+                self._definition(definition.entity),
+                self._definition(definition.source),
+            )
+            return replace(
+                definition, name=self._defined(VIEW, definition.name), entity=entity, source=source
+            )
+        if isinstance(definition, ViewRole):
+            return replace(definition, view=self._definition(definition.view))
+        if isinstance(definition, RequestView):
+            reads = (read for expr in definition.features.values() for read in read_features(expr))
             names = {read: self._feature(read) for read in reads if ":" in read}
-            features = {name: renamed_refs(expr, names) for name, expr in one.features.items()}
-            return replace(one, name=self._defined(VIEW, one.name), features=features)
-        if isinstance(one, FeatureService):
-            views = [self._definition(member) for member in one.views]
-            return replace(one, name=self._defined("FeatureService", one.name), views=views)
-        return self._feature(one)
+            features = {
+                name: renamed_refs(expr, names) for name, expr in definition.features.items()
+            }
+            return replace(definition, name=self._defined(VIEW, definition.name), features=features)
+        if isinstance(definition, FeatureService):
+            views = [self._definition(member) for member in definition.views]
+            return replace(
+                definition, name=self._defined("FeatureService", definition.name), views=views
+            )
+        return self._feature(definition)
 
     def _defined(self, space: str, name: str) -> str:
         """The stored name of a definition, which may be contained in another one."""
@@ -370,14 +391,14 @@ class _Renaming:
         if (prefix_of(name) and stored != name) or (is_limited and "/" in name):
             raise DefinitionError(
                 f'the name "{name}" is not available in project {self.project}',
-                f'Leave out the prefix: "{short_name(name)}".',
+                f'Remove the prefix: "{short_name(name)}".',
             )
         return stored
 
     def _source(self, source: Source) -> Source:
-        """Its table and stream are its own, too, if another project has a source of that name."""
+        """Renames a source. If its name is taken, it also gets its own table and stream."""
         if source.joins:
-            source = replace(source, joins=[self._definition(one) for one in source.joins])
+            source = replace(source, joins=[self._definition(join) for join in source.joins])
         name = self._defined("Source", source.name)
         rename = self._shareable if name == source.name else self._own
         stream = source.stream and rename(STREAM, source.stream)
@@ -387,7 +408,7 @@ class _Renaming:
         return replace(source, name=name, table=table, stream=stream)
 
     def _feature(self, text: str) -> str:
-        """``view:feature`` or ``view@fingerprint:feature``."""
+        """Resolves the view in ``view:feature`` or ``view@fingerprint:feature``."""
         view, colon, feature = text.partition(":")
         name, at, fingerprint = view.partition("@")
         return f"{self._meant(VIEW, name)}{at}{fingerprint}{colon}{feature}"

@@ -1,4 +1,4 @@
-"""The namespaces of stored names, and how a project gets a name that no other project holds."""
+"""Defines the namespaces of stored names and allocates names that are unique across projects."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def names_of(resource: Resource) -> Iterator[_Claim]:
     if resource.kind == "Experiment":
         yield LAYER, resource.spec.get("layer") or resource.name
     if resource.kind == "Source":
-        source = resource.spec["definition"]  # as data, because there may be thousands
+        source = resource.spec["definition"]  # not parsed, because there may be thousands
         yield from ((TABLE, source["table"]),) if source.get("at") is None else ()
         yield from ((STREAM, source["stream"]),) if source["stream"] else ()
 
@@ -77,12 +77,12 @@ def full_name(project: str, name: str) -> str:
 
 
 def without_prefix(project: str, name: str) -> str:
-    """A stored name as its project writes it."""
+    """Strips the project's prefix from a stored name."""
     return re.sub(rf"(^|\.){prefix_for(project)}(__\d+)?\.", r"\1", name, count=1)
 
 
 def candidates(project: str, name: str) -> Iterator[str]:
-    """The stored names that a project can get for ``name``, the best first; there is no end."""
+    """Yields an endless sequence of possible stored names for ``name``, best first."""
     yield from (name, full_name(project, name))
     # Another project took the prefixed name before this one existed, or has the same prefix.
     yield from (_prefixed(f"{prefix_for(project)}__{n}", name) for n in count(2))

@@ -34,7 +34,7 @@ def served_subjects(resource: Resource) -> Iterator[str]:
 
 
 def projects_by_subject(resources: Iterable[Resource]) -> dict[str, str]:
-    """The project of each name that clients use. A name that several projects use has none."""
+    """Maps each client-facing name to its project, omitting names used by several projects."""
     projects = defaultdict[str, set[str]](set)
     for resource in resources:
         for subject in served_subjects(resource):
@@ -44,7 +44,7 @@ def projects_by_subject(resources: Iterable[Resource]) -> dict[str, str]:
 
 
 class _Period(NamedTuple):
-    """The time (UTC µs, both ends included) in which a project had a resource."""
+    """The interval (UTC µs, inclusive) during which a project owned a resource."""
 
     start: float
     end: float
@@ -52,7 +52,7 @@ class _Period(NamedTuple):
 
 
 class OwnershipHistory:
-    """The projects of subjects at any time since ``since`` (UTC µs).
+    """Tracks which project owned each subject at any time after ``since`` (UTC µs).
 
     A name that one project gives up can be taken by another, which must not inherit the log lines
     and audit entries of the first.
@@ -71,7 +71,7 @@ class OwnershipHistory:
                     self._periods[subject].append(period)
 
     def project_at(self, subject: str, at: int) -> str:
-        """The project that had a subject at a time; "" if none had it, or several did."""
+        """Returns the project that owned ``subject`` at ``at``, or "" if it had no single owner."""
         periods = self._periods.get(subject, ())
         projects = {period.project for period in periods if period.start <= at <= period.end}
         return projects.pop() if len(projects) == 1 else ""

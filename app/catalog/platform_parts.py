@@ -1,4 +1,4 @@
-"""Addresses for parts of the platform, so that alerts can name them as they name resources."""
+"""Resource-style addresses that identify platform components in alerts."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"
 CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform/disk"
 MAINTENANCE, SNAPSHOTS = "Platform/maintenance", "Platform/snapshots"
 SERVICES = "Platform/services"
-"""What alerts call the parts that are no resources."""
+"""Alert subjects for platform components, which are not catalog resources."""
 CHECKS = "Platform/checks"
 """The resource name in alerts about the control loop's checks."""
 PARTS = (

@@ -1,4 +1,4 @@
-"""Which version of a family is in production."""
+"""Determines which version of a model family is in production."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tondo.training.gallery import Gallery, ModelVersion
 
 
 def in_production(catalog: Catalog, gallery: Gallery, family: str) -> ModelVersion:
-    """The champion, or the version that still answers during its rollout, or again after one.
+    """Returns the champion, or the version serving instead during a rollout or after a rollback.
 
     Raises NotFound if there is no champion.
     """
@@ -26,9 +26,9 @@ def in_production(catalog: Catalog, gallery: Gallery, family: str) -> ModelVersi
 
 
 def held(catalog: Catalog, gallery: Gallery, version: ModelVersion) -> str:
-    """Why its gates held a version; empty if they did not, or if it was champion nevertheless."""
-    why = held_by(catalog, version)
-    return "" if why and was_champion(gallery, version) else why
+    """Returns why gates blocked a version, or "" if it passed or became champion anyway."""
+    reason = held_by(catalog, version)
+    return "" if reason and was_champion(gallery, version) else reason
 
 
 def was_champion(gallery: Gallery, version: ModelVersion) -> bool:

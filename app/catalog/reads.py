@@ -1,4 +1,4 @@
-"""Everything that a resource reads: tables of the lake, and addresses outside of it."""
+"""Lists the lake tables and external locations that a resource reads."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.features.stream.topics.place import addresses
 
 
 def sources_in(resource: Resource) -> list[Source]:
-    """The sources that a resource has or contains, however deep."""
+    """Returns all sources in a resource's definition, including nested sources."""
     return list(_sources(resource.definition))
 
 
@@ -25,27 +25,27 @@ def tables_read(resource: Resource) -> set[str]:
 
 
 def addresses_read(resource: Resource) -> set[str]:
-    """The files, object storages, databases and topics outside that a resource reads."""
+    """Returns the external files, object stores, databases and topics that a resource reads."""
     sources = list(sources_in(resource))
     tables = {source.table for source in sources if source.at is not None}
     return tables.union(*(addresses(source.topic) for source in sources if source.topic))
 
 
-def is_within(address: str, places: Collection[str]) -> bool:
-    """Whether an address is one of the places, or inside of one."""
+def is_within(address: str, roots: Collection[str]) -> bool:
+    """Whether ``address`` equals or is nested under one of ``roots``."""
     if ".." in address.split("/"):
         return False
     return any(
-        address == place or address.startswith(tuple(f"{place}{end}" for end in "/#:"))
-        for place in (posixpath.normpath(each) if each[:1] == "/" else each for each in places)
+        address == root or address.startswith(tuple(f"{root}{end}" for end in "/#:"))
+        for root in (posixpath.normpath(each) if each[:1] == "/" else each for each in roots)
     )
 
 
 def _sources(definition: Any) -> Iterator[Source]:
     if isinstance(definition, Source):
         yield definition
-        for one in definition.joined_views:
-            yield from _sources(one)
+        for join in definition.joined_views:
+            yield from _sources(join)
     elif isinstance(definition, ViewRole):
         yield from _sources(definition.view)
     elif isinstance(definition, FeatureView):

@@ -62,7 +62,7 @@ class Resource:
 
     @property
     def address(self) -> str:
-        """``Kind/name``."""
+        """The resource's address, ``Kind/name``."""
         return f"{self.kind}/{self.name}"
 
     @property
@@ -73,35 +73,35 @@ class Resource:
 
     @property
     def fingerprint(self) -> str:
-        """Twelve hex digits that identify the resource's meaning."""
+        """A 12-digit hex hash of the resource's spec, ignoring metadata."""
         return fingerprint_of(self.definition or dict(self.spec))
 
     def same_meaning(self, other: Resource) -> bool:
-        """Whether both mean the same, metadata aside."""
+        """Whether the two resources are equivalent, ignoring metadata."""
         return self._meaning() == other._meaning()
 
     def same_text(self, other: Resource) -> bool:
-        """Whether everything is the same, including the metadata."""
+        """Whether the two resources are identical, including metadata."""
         return self._text() == other._text()
 
     def _meaning(self) -> bytes:
         return canonical(meaning(self.definition or self._complete()))
 
     def _text(self) -> bytes:
-        about = [self.owner, self.description, dict(self.labels), self.project, self.origin]
-        return canonical([self._complete(), *about])
+        metadata = [self.owner, self.description, dict(self.labels), self.project, self.origin]
+        return canonical([self._complete(), *metadata])
 
     def _complete(self) -> dict[str, Any]:
-        """The spec with defaults for fields that are newer than it."""
-        known = SPECS.get(self.kind)
-        if known is None or known.model_fields.keys() <= self.spec.keys():
+        """Returns the spec with defaults for fields that were introduced after it was stored."""
+        spec_type = SPECS.get(self.kind)
+        if spec_type is None or spec_type.model_fields.keys() <= self.spec.keys():
             return dict(self.spec)
         return checked_spec(self.kind, self.name, self.spec)
 
 
-def is_same_elsewhere(one: Resource, other: Resource) -> bool:
-    """Whether two resources differ at most in the place of their file."""
-    return replace(one, origin=other.origin).same_text(other)
+def is_same_elsewhere(resource: Resource, other: Resource) -> bool:
+    """Whether two resources are identical apart from their file path."""
+    return replace(resource, origin=other.origin).same_text(other)
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +125,7 @@ class Condition:
         object.__setattr__(self, "operator_message", without_row_values(self.operator_message))
 
     def since(self, before: Status, now: int) -> Condition:
-        """The condition with the time of its last change, given the status until now."""
+        """Returns the condition with its transition time, reusing the old time if unchanged."""
         old = before.condition(self.type)
         same = old is not None and (old.status, old.reason) == (self.status, self.reason)
         return replace(self, at=old.at if same and old is not None else now)
@@ -133,7 +133,7 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """What the platform observed; only the platform writes it."""
+    """A resource's observed state. Only the platform writes it."""
 
     observed_generation: int = 0
     phase: str = ""
@@ -145,17 +145,17 @@ class Status:
         return next((c for c in self.conditions if c.type == type), None)
 
     def with_conditions(self, now: int, *conditions: Condition) -> tuple[Condition, ...]:
-        """The conditions with new ones, made now (UTC µs), in place of those of their types."""
-        known = {condition.type: condition for condition in self.conditions}
+        """Returns the conditions with ``conditions`` merged in by type, dated ``now`` (UTC µs)."""
+        existing = {condition.type: condition for condition in self.conditions}
         new = {condition.type: replace(condition, at=now) for condition in conditions}
-        return tuple((known | new).values())
+        return tuple((existing | new).values())
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A resource as the catalog keeps it.
+    """A resource with its catalog metadata and status.
 
-    ``generation`` counts changes of meaning, ``version`` every change. Times are UTC µs.
+    ``generation`` counts semantic changes and ``version`` counts all changes. Times are UTC µs.
     """
 
     resource: Resource
@@ -176,13 +176,13 @@ class _DefinitionData:
 
 @lru_cache(maxsize=1_024)
 def _parse_definition(key: _DefinitionData) -> Definition:
-    """Cached, because parsing checks every feature, and a plan asks for each many times."""
+    """Parses a definition. Cached, because parsing validates every feature and plans repeat it."""
     definition: Definition = from_data(key.data)
     return definition
 
 
 def of_definition(definition: Definition, origin: str = "") -> Resource:
-    """The resource of a feature definition."""
+    """Wraps a feature definition in a resource."""
     return Resource(
         kind=type(definition).__name__,
         name=definition.name,
@@ -193,20 +193,20 @@ def of_definition(definition: Definition, origin: str = "") -> Resource:
     )
 
 
-def make(kind: str, name: str, spec: Mapping[str, Any], **more: Any) -> Resource:
-    """A resource of a kind that is not a feature definition, checked. Raises BadInput."""
+def make(kind: str, name: str, spec: Mapping[str, Any], **metadata: Any) -> Resource:
+    """Creates and validates a resource that is not a feature definition. Raises BadInput."""
     if kind not in SPECS:
         raise unknown_kind(kind)
     if not _NAME.fullmatch(name):
-        what = f"{kind}: {name!r} is not a valid name"
-        raise BadInput(what, "Use letters, digits, '.', '_' and '-'.")
-    checked = checked_spec(kind, name, spec)
-    check_bare_numbers(f"{kind}/{name}: spec", typed(dict(spec)), readable_spec(kind, checked))
-    return Resource(kind, name, checked, **more)
+        message = f"{kind}: {name!r} is not a valid name"
+        raise BadInput(message, "Use letters, digits, '.', '_' and '-'.")
+    valid_spec = checked_spec(kind, name, spec)
+    check_bare_numbers(f"{kind}/{name}: spec", typed(dict(spec)), readable_spec(kind, valid_spec))
+    return Resource(kind, name, valid_spec, **metadata)
 
 
 def read_yaml(text: str, where: str) -> list[Resource]:
-    """The resources of a YAML text, one per document. Raises BadInput with the place."""
+    """Parses one resource per YAML document. Raises BadInput with the error's location."""
     documents = read_documents(text, where)
     for document in documents:
         _check_parts(document)
@@ -214,73 +214,75 @@ def read_yaml(text: str, where: str) -> list[Resource]:
 
 
 def read_document(data: Any, where: str) -> Resource:
-    """The resource of a document, in the form in which ``tondo get -o json`` shows it.
+    """Parses a resource from a document in the format of ``tondo get -o json``.
 
-    What the platform adds to it is ignored. Raises BadInput with the place.
+    Fields added by the platform are ignored. Raises BadInput with the error's location.
     """
     document = Document(where, _without_added(data), yaml.ScalarNode("", ""))
     _check_parts(document)
     kind = str(data.get("kind"))
     if kind not in DEFINITIONS:
         return _of_parts(kind, document, (*WRITTEN, "ModelFamily"))
-    about = _metadata(kind, document)
+    metadata = _metadata(kind, document)
     definition = _definition_from(data.get("spec"))
-    if type(definition).__name__ != kind or definition.name != about["name"]:
-        what = f"{where}: the spec is not that of {kind}/{about['name']}"
-        raise BadInput(what, "Send it as tondo get -o json shows it.")
-    known = {name: about[name] for name in ("labels", "project") if about.get(name)}
-    return replace(of_definition(definition), **known)
+    if type(definition).__name__ != kind or definition.name != metadata["name"]:
+        message = f"{where}: the spec does not define {kind}/{metadata['name']}"
+        raise BadInput(message, "Use the format that tondo get -o json prints.")
+    overrides = {name: metadata[name] for name in ("labels", "project") if metadata.get(name)}
+    return replace(of_definition(definition), **overrides)
 
 
 def _without_added(data: Any) -> Any:
     if not isinstance(data, Mapping) or not isinstance(data.get("metadata"), Mapping):
         return data
-    about = {name: value for name, value in data["metadata"].items() if name not in _ADDED}
-    return {**{name: data[name] for name in data if name != "status"}, "metadata": about}
+    metadata = {name: value for name, value in data["metadata"].items() if name not in _ADDED}
+    return {**{name: data[name] for name in data if name != "status"}, "metadata": metadata}
 
 
 def _definition_from(data: Any) -> Any:
-    """A definition from data of others, or None if it is not one. Raises DefinitionError."""
+    """Parses untrusted data as a definition; None if malformed. Raises DefinitionError."""
     try:
         return from_data(data)
     except DefinitionError:
         raise
-    except Exception:  # the data may have anything in any place
+    except Exception:  # malformed data can raise any exception
         return None
 
 
 def _check_parts(document: Document) -> None:
     data = document.data
     if not isinstance(data, Mapping):
-        what = f"{document.place()}: a resource is a mapping"
-        raise BadInput(what, "Start with apiVersion: tondo/v1.")
+        message = f"{document.place()}: a resource must be a mapping"
+        raise BadInput(message, "Start with apiVersion: tondo/v1.")
     if data.get("apiVersion") != API_VERSION:
-        place = document.place("apiVersion")
-        what = f"{place}: apiVersion is {data.get('apiVersion')!r}"
-        raise BadInput(what, f"Write {API_VERSION}.")
+        location = document.place("apiVersion")
+        message = f"{location}: apiVersion is {data.get('apiVersion')!r}"
+        raise BadInput(message, f"Set apiVersion to {API_VERSION}.")
     unknown = [key for key in data if key not in _PARTS]
     if unknown:
         raise BadInput(
-            f"{document.place(unknown[0])}: {unknown[0]!r} does not belong in a resource",
+            f"{document.place(unknown[0])}: unknown top-level field {unknown[0]!r}",
             "Use apiVersion, kind, metadata and spec; the platform writes the status.",
         )
 
 
 def _metadata(kind: str, document: Document) -> Mapping[str, Any]:
-    """The metadata of a document. Other fields than text are rejected; an empty one is fine."""
+    """Validates and returns a document's metadata. Values must be strings or empty."""
     metadata = as_written(document.data.get("metadata") or {})
     if not isinstance(metadata, Mapping) or not isinstance(metadata.get("name"), str):
-        place = document.place("metadata", "name")
-        raise BadInput(f"{place}: {kind} has no metadata.name", "Add metadata.name.")
+        location = document.place("metadata", "name")
+        raise BadInput(f"{location}: {kind} has no metadata.name", "Add metadata.name.")
     for key, value in metadata.items():
-        place = document.place("metadata", key)
+        location = document.place("metadata", key)
         if key not in _METADATA:
             hint = did_you_mean(str(key), _METADATA, "fields")
-            raise BadInput(f"{place}: metadata.{key} is not known", hint)
+            raise BadInput(f"{location}: unknown field metadata.{key}", hint)
         if key == "labels" and value is not None:
             _check_labels(value, document)
         elif not isinstance(value, str | None):
-            raise BadInput(f"{place}: metadata.{key} is {value!r}, not text", "Put it in quotes.")
+            raise BadInput(
+                f"{location}: metadata.{key} is {value!r}, not a string", "Put it in quotes."
+            )
     return metadata
 
 
@@ -291,35 +293,37 @@ def _of_parts(kind: str, document: Document, kinds: Sequence[str] = WRITTEN) -> 
         raise _not_written(kind, document.place("kind"))
     metadata = _metadata(kind, document)
     if not isinstance(spec, Mapping) or not all(isinstance(key, str) for key in spec):
-        place = document.place("spec")
-        raise BadInput(f"{place}: {kind} has a spec that is not a mapping of names", _EXAMPLE)
-    about = {key: value for key, value in metadata.items() if key != "name" and value is not None}
-    about.setdefault("owner", as_written(spec.get("owner") or ""))
+        location = document.place("spec")
+        raise BadInput(f"{location}: {kind} spec must be a mapping with string keys", _EXAMPLE)
+    attributes = {
+        key: value for key, value in metadata.items() if key != "name" and value is not None
+    }
+    attributes.setdefault("owner", as_written(spec.get("owner") or ""))
     try:
-        return make(kind, metadata["name"], spec, **about, origin=document.file)
+        return make(kind, metadata["name"], spec, **attributes, origin=document.file)
     except BadInput as error:
         field = wrong_field(error)
         path = ("metadata", "name") if field is None else ("spec", *field)
         raise BadInput(f"{document.place(*path)}: {error.what}", error.hint) from None
 
 
-_EXAMPLE = "Write for example spec: {tier: 2}."
+_EXAMPLE = "For example, write spec: {tier: 2}."
 
 
 def _check_labels(labels: Any, document: Document) -> None:
     for key, value in labels.items() if isinstance(labels, Mapping) else [(None, labels)]:
         if not (isinstance(key, str) and isinstance(value, str)):
-            place = document.place("metadata", "labels", key)
+            location = document.place("metadata", "labels", key)
             raise BadInput(
-                f"{place}: metadata.labels holds {value!r}: labels are text by name",
-                'Write for example labels: {team: eta, year: "2013"}.',
+                f"{location}: metadata.labels must map strings to strings, got {value!r}",
+                'For example, write labels: {team: eta, year: "2013"}.',
             )
 
 
 def _not_written(kind: str, where: str) -> BadInput:
     if kind in DEFINITIONS:
-        what = f"{where}: {kind} cannot be defined in YAML"
-        return BadInput(what, "Define it in definitions.py.")
+        message = f"{where}: {kind} cannot be defined in YAML"
+        return BadInput(message, "Define it in definitions.py.")
     if kind in KINDS:
         return BadInput(f"{where}: only the platform creates resources of kind {kind}", _WRITABLE)
     return unknown_kind(kind, f"{where}: ")
@@ -329,5 +333,5 @@ DEFAULT_MONITOR_LABELS = {"made-by": "platform"}
 
 
 def is_default_monitor(resource: Resource) -> bool:
-    """Whether the platform has made it, so that it is in no project's files."""
+    """Whether the resource is a monitor created by the platform rather than by a project."""
     return resource.kind == "Monitor" and DEFAULT_MONITOR_LABELS.items() <= resource.labels.items()

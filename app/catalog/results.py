@@ -36,7 +36,7 @@ class ResourceCondition(TypedDict):
 
 @with_config(ConfigDict(extra="allow"))
 class ResourceStatus(TypedDict):
-    """What the platform has observed. Each kind of resource adds its own keys."""
+    """A resource's observed state. Each kind adds its own keys."""
 
     observedGeneration: int
     phase: str
@@ -80,7 +80,7 @@ class ResourceEvent(_PhaseChange):
 
 
 class ResourceAction(TypedDict):
-    """What happens to a resource: create, meaning, text, delete or unchanged."""
+    """The action taken on a resource: create, meaning, text, delete or unchanged."""
 
     action: str
     kind: str
@@ -96,14 +96,14 @@ class ResourceChange(ResourceAction):
 
 
 class ResourceDiff(ResourceAction):
-    """The fields of a resource that change, and the definitions inside it (``parts``) that do."""
+    """A resource's changed fields and changed nested definitions (``parts``)."""
 
     fields: list[FieldDifference]
     parts: list[str]
 
 
 class ChangeSet(TypedDict):
-    """Planned or applied changes, and how many there are of each action.
+    """Planned or applied changes, with a count per action.
 
     A plan has the catalog's ``position``, which ``POST /apply`` takes as ``plannedAt``.
     """

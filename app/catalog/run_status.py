@@ -15,16 +15,16 @@ from tondo.training.gallery import ModelVersion
 PENDING, RUNNING, SUCCEEDED = "Pending", "Running", "Succeeded"
 UNCHANGED, FAILED, CANCELLED = "Unchanged", "Failed", "Cancelled"
 OPEN = (PENDING, RUNNING)
-"""The phases of a run that is not over yet."""
+"""The phases of an unfinished run."""
 LOST = "its process ended without a result: it was killed, or the platform went down"
 
 
 def run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) -> Status:
     """The status of a run in a phase since ``now`` (UTC µs)."""
-    is_good = phase in (SUCCEEDED, UNCHANGED)
+    is_success = phase in (SUCCEEDED, UNCHANGED)
     done = Condition("Done", phase not in OPEN, phase, message, at=now)
-    good = Condition("Succeeded", is_good, phase, message, at=now)
-    return Status(1, phase, (done, good), {**detail, "at": now})
+    succeeded = Condition("Succeeded", is_success, phase, message, at=now)
+    return Status(1, phase, (done, succeeded), {**detail, "at": now})
 
 
 def failure_detail(error: BaseException) -> dict[str, Any]:
@@ -35,22 +35,22 @@ def failure_detail(error: BaseException) -> dict[str, Any]:
 def record(
     catalog: Catalog, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
 ) -> Stored:
-    """Writes a run with its status."""
-    known = catalog.find("Run", name)
+    """Saves a run and its status in the catalog."""
+    existing = catalog.find("Run", name)
     resource = make("Run", name, spec, project=project)
-    by = str(status.detail.get("by") or "run")
-    catalog.write([Put(resource, known.version if known else 0)], by)
+    actor = str(status.detail.get("by") or "run")
+    catalog.write([Put(resource, existing.version if existing else 0)], actor)
     return catalog.set_status("Run", name, _with_log(status, resource))
 
 
 def ended(run: Stored, phase: str, message: str, now: int, **detail: Any) -> Status:
-    """The status of a run whose end it could not record itself."""
+    """Builds the final status for a run that could not record its own result."""
     status = run_status(phase, message, now, {**run.status.detail, **detail})
     return _with_log(status, run.resource)
 
 
 def _with_log(status: Status, run: Resource) -> Status:
-    """The status of a run, which tells the operator where its job's log is."""
+    """Adds the command that shows the job's log to a run's operator message."""
     log = f"its log: ray job logs {run.spec['job']}" if run.spec["job"] else ""
     conditions = status.conditions
     marked = (
@@ -60,30 +60,26 @@ def _with_log(status: Status, run: Resource) -> Status:
 
 
 def message_of(run: Stored) -> str:
-    """What the run last said about itself."""
+    """Returns a run's latest status message."""
     done = run.status.condition("Done")
     return done.message if done else ""
 
 
 def is_open(catalog: Catalog, version: ModelVersion) -> bool:
-    """Whether the run that registered a version goes on. Its gates decide at the end."""
+    """Whether the run that registered a version is unfinished, so its gates are still pending."""
     run = catalog.find("Run", version.lineage.run_id)
     return run is not None and run.status.phase in OPEN
 
 
 def held_by(catalog: Catalog, version: ModelVersion) -> str:
-    """Why the gates of its training held a version, here or elsewhere; empty if they did not."""
+    """Returns why gates blocked a local or imported version, or "" if they did not."""
     if version.lineage.origin:
         return str(version.lineage.origin.get("held", ""))
     run = catalog.find("Run", version.lineage.run_id)
     if run is None:
         events = catalog.events("Run", version.lineage.run_id) if version.lineage.run_id else ()
         is_deleted = any(event.action == "delete" for event in events)
-        return (
-            "the record of its training, which had their decision, was deleted"
-            if is_deleted
-            else ""
-        )
+        return "the training run that stored the gate results was deleted" if is_deleted else ""
     if run.status.phase in (FAILED, CANCELLED):
-        return "the training ended before their decision was on record"
+        return "the training run ended before the gate results were recorded"
     return str(run.status.detail.get("held", ""))

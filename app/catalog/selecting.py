@@ -1,4 +1,4 @@
-"""Which model families and monitors a rule is about."""
+"""Selects the model families and monitors that a rule applies to."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ class Home:
 
 
 def is_pattern(name: str) -> bool:
-    """Whether a name stands for all that match it."""
+    """Whether a name contains glob wildcards."""
     return not {"*", "?", "["}.isdisjoint(name)
 
 
-def selects(project: str, rule: RuleSpec, name: str, home: Home) -> bool:
-    """Whether the rule of a project is about the monitor or family of that name.
+def selects(project: str, rule: RuleSpec, name: str, scope: Home) -> bool:
+    """Whether a project's rule applies to the monitor or model family ``name``.
 
-    A pattern stays within the project, because its owners decide on nothing else. A rule that
-    belongs to no project is about all.
+    Patterns match only within the rule's project, because its owners have no authority over other
+    projects. A rule without a project applies to all projects.
     """
-    is_near = project in ("", home.project) or not is_pattern(rule.given)
-    return is_near and fnmatchcase(name, rule.given) and rule.labels.items() <= home.labels
+    is_in_scope = project in ("", scope.project) or not is_pattern(rule.given)
+    return is_in_scope and fnmatchcase(name, rule.given) and rule.labels.items() <= scope.labels
 
 
 def homes_of(resources: Iterable[Resource]) -> Mapping[str, Home]:
-    """The home of each model family. One that was never applied belongs to no project."""
+    """Returns each model family's project and labels. Unapplied families have no project."""
     labels = defaultdict[str, frozenset[tuple[str, str]]](frozenset)
     resources = list(resources)
     projects = {r.name: r.labels for r in resources if r.kind == "Project"}
@@ -46,6 +46,6 @@ def homes_of(resources: Iterable[Resource]) -> Mapping[str, Home]:
     for resource in resources:
         if resource.kind in ("Deployment", "ModelFamily"):
             family = resource.spec["family"] if resource.kind == "Deployment" else resource.name
-            whole = {**projects.get(resource.project, {}), **resource.labels}
-            labels[family] |= whole.items()
+            merged_labels = {**projects.get(resource.project, {}), **resource.labels}
+            labels[family] |= merged_labels.items()
     return {family: Home(families.get(family, ""), pairs) for family, pairs in labels.items()}

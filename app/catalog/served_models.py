@@ -18,9 +18,9 @@ from tondo.serving.inputs.policy import ServingPolicy
 def policies_of(
     resources: Iterable[Resource], waiting: Collection[str] = ()
 ) -> tuple[ServingPolicy, ...]:
-    """The policies of all models with other than default settings, by name.
+    """Returns the serving policies of models with non-default settings, sorted by name.
 
-    Models that are ``waiting`` for a version have one too, which tells replicas that they exist.
+    Models ``waiting`` for a version are included too, so that replicas know they exist.
     """
     resources = list(resources)
     projects = projects_in(resources)
@@ -40,7 +40,7 @@ def policies_of(
 
 
 def projects_in(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
-    """The projects by name. One that was not applied has the defaults."""
+    """Returns project specs by name, with defaults for projects that were never applied."""
     specs = {r.name: ProjectSpec.model_validate(r.spec) for r in resources if r.kind == "Project"}
     return defaultdict(ProjectSpec, specs)
 
@@ -49,12 +49,12 @@ def falls_back_on(other: Resource, resource: Resource) -> bool:
     """Whether ``other`` is a deployment that falls back on the model of ``resource``."""
     if not other.kind == resource.kind == "Deployment" or other.name == resource.name:
         return False
-    stand_in = DeploymentSpec.model_validate(other.spec).fallback.model
-    return bool(stand_in) and stand_in == DeploymentSpec.model_validate(resource.spec).served_as
+    fallback = DeploymentSpec.model_validate(other.spec).fallback.model
+    return bool(fallback) and fallback == DeploymentSpec.model_validate(resource.spec).served_as
 
 
 def deployment_of(model: str, deployments: Iterable[Stored]) -> tuple[Stored, DeploymentSpec]:
-    """The deployment that serves a model. Raises NotFound with the nearest names."""
+    """Returns the deployment that serves a model. Raises NotFound, suggesting similar names."""
     stored = {each.resource.name: each for each in deployments}
     served = deployed_models(each.resource for each in stored.values())
     if model not in served:
@@ -64,13 +64,13 @@ def deployment_of(model: str, deployments: Iterable[Stored]) -> tuple[Stored, De
 
 
 def deployed_models(resources: Iterable[Resource]) -> dict[str, tuple[Resource, DeploymentSpec]]:
-    """Deployments by public name; of two, the first by name counts, as in the control loop."""
+    """Maps public names to deployments and parsed specs. On a clash, the first by name wins."""
     served = served_models(resources).items()
     return {name: (each, DeploymentSpec.model_validate(each.spec)) for name, each in served}
 
 
 def served_models(resources: Iterable[Resource]) -> dict[str, Resource]:
-    """The same, for callers that read thousands of deployments and little of their specs."""
+    """Maps public names to deployments without parsing specs, which is slow for thousands."""
     served: dict[str, Resource] = {}
     for resource in sorted(resources, key=lambda r: r.name):
         if resource.kind == "Deployment":
@@ -94,7 +94,7 @@ def request_fields(
 def plan_of(
     services: Mapping[str, str], library: Library, spec: DeploymentSpec
 ) -> ServicePlan | None:
-    """The features of the family that is served, or None if they are not known yet."""
+    """Returns the feature plan of a deployment's model family, or None if it is not known yet."""
     try:
         return resolve(library, services[spec.family])
     except (KeyError, TondoError):

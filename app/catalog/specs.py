@@ -41,7 +41,7 @@ _VERSION = re.compile(r"[1-9][0-9]{0,17}|[a-z][a-z0-9_-]{0,199}")
 
 
 def _parsed(read: Callable[[str], int], text: Any) -> Any:
-    """What a text says; a number is taken as it is. Pydantic shows no hint beside an error."""
+    """Parses a string; other values pass through. Inlines the hint, which Pydantic would drop."""
     try:
         return read(text) if isinstance(text, str) else text
     except BadInput as error:
@@ -49,17 +49,17 @@ def _parsed(read: Callable[[str], int], text: Any) -> Any:
 
 
 def read_duration(value: Any) -> Any:
-    """``90s``, ``15min``, ``6h``, ``7d`` in µs; a number is taken as µs."""
+    """Parses a duration such as ``90s`` or ``7d`` into µs. Numbers are already µs."""
     return _parsed(read_length, value)
 
 
 def read_time(value: Any) -> Any:
-    """A time with a time zone in UTC µs, as YAML reads or Python writes it."""
+    """Parses a timezone-aware datetime or timestamp string into UTC µs."""
     return _parsed(read_moment, value.isoformat() if isinstance(value, datetime) else value)
 
 
 def read_version(value: Any) -> Any:
-    """A version number from 1 on, or an alias with or without its ``@``."""
+    """Validates a positive version number, or an alias with an optional ``@``."""
     value = value.meaning if isinstance(value, Unquoted) else value
     text = str(value).removeprefix("@")
     if isinstance(value, bool) or not isinstance(value, int | str) or not _VERSION.fullmatch(text):
@@ -68,13 +68,13 @@ def read_version(value: Any) -> Any:
 
 
 def reference_of(version: int | str) -> int | str:
-    """The number, or the alias without its ``@``."""
+    """Returns a version as an integer, or as an alias without its ``@``."""
     text = str(version).removeprefix("@")
     return int(text) if text.isdecimal() else text
 
 
 def _readable(write: Callable[[int], str]) -> PlainSerializer:
-    """Writes µs for ``readable_spec`` as people do, else as the number."""
+    """Returns a serializer that formats µs for ``readable_spec`` and otherwise emits the number."""
 
     def show(value: int, info: SerializationInfo) -> int | str:
         return write(value) if info.context == _FOR_PEOPLE else value
@@ -83,16 +83,16 @@ def _readable(write: Callable[[int], str]) -> PlainSerializer:
 
 
 def _refusing(check: Callable[[str], object]) -> AfterValidator:
-    """Refuses the texts for which ``check`` raises BadInput."""
+    """Returns a validator that rejects strings for which ``check`` raises BadInput."""
 
-    def checked(text: str) -> str:
+    def validate(text: str) -> str:
         try:
             check(text)
         except BadInput as error:
             raise Refused(error.what, error.hint) from None
         return text
 
-    return AfterValidator(checked)
+    return AfterValidator(validate)
 
 
 def _at_least_a_day(length: int) -> int:
@@ -129,7 +129,7 @@ _TIER_1_AVAILABILITY = 0.9999
 
 
 class Slo(Spec):
-    """The service levels that a project promises its users.
+    """A project's service level objectives (SLOs).
 
     For a new project of tier 1, ``availability`` defaults to 0.9999.
     """
@@ -140,15 +140,15 @@ class Slo(Spec):
 
 
 Member = Annotated[str, Field(pattern=r"^\S(.{0,198}\S)?$")]
-"""A person as single sign-on names them, or ``group:NAME``."""
+"""A single sign-on user name, or ``group:NAME``."""
 
 
 class ProjectSpec(Spec):
-    """A project: its owner, its importance (tier) and its service levels.
+    """A project's owner, importance (tier) and SLOs.
 
-    ``members`` have roles for the control API. Everybody may read what ``shared`` names, which can
-    be patterns. The prediction logs of its models are kept for ``keep_predictions``, by default for
-    ever. ``retention`` has no effect.
+    ``members`` assigns roles for the control API. ``shared`` lists the names or patterns of
+    resources that everyone may read. Prediction logs are retained for ``keep_predictions``, or
+    forever by default. ``retention`` has no effect.
     """
 
     owner: str = ""
@@ -168,11 +168,11 @@ class ProjectSpec(Spec):
 
 
 class QuotaSpec(Spec):
-    """The most that a project may use, or each of those that a pattern names (``given``).
+    """Usage limits for each project that matches the name or pattern in ``given``.
 
-    ``trainings`` run at the same time; the hours are those of all trainings in 30 days.
-    ``partitions`` are those of all streams. ``tier`` is the most important one that it may choose.
-    ``stored_gb`` and ``rows_per_day`` are those of its tables in the lake.
+    ``trainings`` limits concurrent training runs. ``cpu_hours`` and ``gpu_hours`` cover all
+    training runs in 30 days. ``partitions`` is the total across streams. ``tier`` is the most
+    critical tier allowed. ``stored_gb`` and ``rows_per_day`` apply to the project's lake tables.
     """
 
     given: Name
@@ -192,14 +192,14 @@ class QuotaSpec(Spec):
     @model_validator(mode="after")
     def _limits_something(self) -> QuotaSpec:
         if not self.model_dump(exclude={"given"}, exclude_none=True):
-            raise ValueError("it limits nothing: set for example deployments or cpu_hours")
+            raise ValueError("the quota has no limits: set one such as deployments or cpu_hours")
         return self
 
 
 class ModelFamilySpec(Spec):
     """A prediction problem with its model versions; created from ``models/*/model.py``.
 
-    ``answer`` is the kind of answers that have several numbers, else "".
+    ``answer`` is the output kind if the model outputs several numbers, and "" otherwise.
     """
 
     service: Name
@@ -209,20 +209,20 @@ class ModelFamilySpec(Spec):
 
 
 class FallbackSpec(Spec):
-    """What answers when a model cannot: another model, by its public name, else a constant."""
+    """The fallback for a failing model: another model's public name, then a constant."""
 
     model: Annotated[str, Field(max_length=200)] = ""
     constant: Annotated[float, Field(allow_inf_nan=False)] | None = None
 
 
 class AbortSpec(Spec):
-    """How much worse than the current version a new one may be.
+    """Limits on how much worse a new version may perform than the current version.
 
-    ``errors``, ``degraded`` and ``late`` are additional shares of requests, so 1 allows any number.
-    Answers are late after the project's ``slo.p99_ms``. ``scores`` is how far the scores for the
-    same requests may be from the current ones, in standard deviations of these. They are compared
-    at the end of the shadow stage. ``outcomes`` is the additional share of the mean squared error,
-    as soon as it is known how answers turned out.
+    ``errors``, ``degraded`` and ``late`` are the allowed increases in the fraction of such
+    requests, so 1 disables a limit. A response is late if it exceeds the project's ``slo.p99_ms``.
+    ``scores`` limits the difference between scores for the same requests, in standard deviations of
+    the current scores, and is checked at the end of the shadow stage. ``outcomes`` is the allowed
+    relative increase in mean squared error, checked once outcomes arrive.
     """
 
     errors: Share = 0.01
@@ -233,18 +233,18 @@ class AbortSpec(Spec):
 
     @model_serializer(mode="wrap")
     def _as_before(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Without the newest field if it is as usual: stored specs that lack it mean the same."""
+        """Omits ``outcomes`` at its default, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
         return {n: v for n, v in data.items() if (n, v) != ("outcomes", 0.05)}
 
 
 class RolloutSpec(Spec):
-    """How a new version takes over from the current one.
+    """The stages in which a new version replaces the current version.
 
-    It first scores live requests for the time of ``shadow`` without answering them. Then it answers
-    a growing share of units (``steps``, in percent), each for the time of ``every``. ``by`` names
-    the entity keys and request fields that identify a unit, by default all keys. A stage ends after
-    ``min_requests`` to the new version at the earliest.
+    The new version first scores live requests in shadow mode for the ``shadow`` duration. It then
+    serves a growing percentage of units (``steps``), advancing at intervals of ``every``. ``by``
+    lists the entity keys and request fields that identify a unit (default: all keys). Each stage
+    needs at least ``min_requests`` requests to the new version.
     """
 
     shadow: Duration = hours(1)
@@ -263,16 +263,17 @@ class RolloutSpec(Spec):
 
 
 class DeploymentSpec(Spec):
-    """The version of a family that is served under a public name.
+    """Serves a version of a model family under a public name.
 
     ``version`` is a number or an alias, which the deployment follows when it moves. With
     ``checked_within``, a new version waits until ``tondo features check`` has passed within that
-    time for the current version's features. ``deadline`` applies to requests without one; its
-    default depends on the project's tier. ``replicas`` selects the shared ones, the model's
-    ``own``, or (``auto``) its own while its load is high. Each of its own may need ``gpus``, also a
-    part of one, of a ``gpu_type`` as Ray names it, and ``memory_gb``. ``part`` is the side of two
-    towers whose vectors are served, ``query`` or ``item``. Without a ``rollout``, a new version
-    answers all requests at once.
+    time for the current version's features. ``deadline`` applies to requests that set no deadline;
+    its default depends on the project's tier.
+
+    ``replicas`` is ``shared``, ``own`` (dedicated) or ``auto`` (dedicated under high load).
+    Dedicated replicas can request ``gpus`` (fractions are allowed), a Ray ``gpu_type`` and
+    ``memory_gb``. ``part`` selects the ``query`` or ``item`` tower of a two-tower model and serves
+    its embeddings. Without a ``rollout``, a new version receives all traffic immediately.
     """
 
     family: Name
@@ -294,7 +295,7 @@ class DeploymentSpec(Spec):
         model = info.data.get("model") or info.data.get("family", "")
         if replicas != "shared" and not may_be_apart(model):
             raise ValueError(
-                f"{model!r} cannot have replicas of its own: give it a name (model) of letters, "
+                f"{model!r} cannot have dedicated replicas: set model to a name with only letters, "
                 "digits, dots, underscores and hyphens"
             )
         return replicas
@@ -303,20 +304,20 @@ class DeploymentSpec(Spec):
     @classmethod
     def _are_whole_or_shared(cls, gpus: float) -> float:
         if gpus > 1 and gpus != int(gpus):
-            raise ValueError("a replica needs a fraction of one GPU, or several whole ones")
+            raise ValueError("gpus must be a fraction of one GPU or a whole number")
         return gpus
 
     @model_validator(mode="after")
     def _needs_its_own(self) -> DeploymentSpec:
         if self.gpu_type and not self.gpus:
-            raise ValueError("gpu_type names a GPU, but gpus says that none is needed: add gpus: 1")
+            raise ValueError("gpu_type is set but gpus is 0: add gpus: 1")
         if self.replicas == "shared" and (self.gpus or self.memory_gb):
-            raise ValueError("only replicas of its own can have more: add replicas: own")
+            raise ValueError("gpus and memory_gb require dedicated replicas: add replicas: own")
         return self
 
     @model_serializer(mode="wrap")
     def _as_before(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Without what it does not need: stored specs that lack these fields mean the same."""
+        """Omits unset hardware fields, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
         return {n: v for n, v in data.items() if v or n not in ("gpus", "gpu_type", "memory_gb")}
 
@@ -324,12 +325,12 @@ class DeploymentSpec(Spec):
     @classmethod
     def _has_no_fallback(cls, part: str, info: ValidationInfo) -> str:
         if part and info.data.get("fallback", FallbackSpec()) != FallbackSpec():
-            raise ValueError("vectors of another model cannot replace those of a part: no fallback")
+            raise ValueError("part cannot have a fallback: embeddings differ between models")
         return part
 
     @property
     def reference(self) -> int | str:
-        """The number, or the alias without its ``@``."""
+        """The version number, or the alias without its ``@``."""
         return reference_of(self.version)
 
     @property
@@ -339,13 +340,12 @@ class DeploymentSpec(Spec):
 
 
 class MonitorSpec(Spec):
-    """What to compare with the training data, and when a difference counts as drift.
+    """Detects drift by comparing recent data with a model's training data.
 
-    ``rows`` are those with labels, whose features are joined as for training, or the answered
-    requests (``served``), with the features that the model got.
-    ``segment`` is a column to split by: each of its values is also compared with its own training
-    rows. ``freshness`` is the maximum age of each source's newest event. A running platform checks
-    ``every`` so often, 0 for never.
+    ``rows`` selects labeled rows, with features joined as in training, or ``served`` requests, with
+    the features that the model received. ``segment`` is a column to split by: each value is also
+    compared with its own training rows. ``freshness`` is the maximum age of each source's newest
+    event. ``every`` is the interval between automatic checks; 0 disables them.
     """
 
     family: Name
@@ -361,16 +361,16 @@ class MonitorSpec(Spec):
 
 
 ALERT, DRIFT, SCHEDULE = "alert", "drift", "schedule"
-"""What a rule can act on besides events of versions."""
+"""Rule triggers other than model version events."""
 
 
 class RuleSpec(Spec):
-    """What the platform does automatically, when, and how often at most for each model family.
+    """An automatic action with its trigger and its rate limit per model family.
 
-    ``given`` is a monitor if ``when`` is ``drift``, else a family. It can be a pattern, and then
-    ``labels`` can narrow it down to the projects and deployments that have them. ``only_if`` is a
-    condition on the version concerned (``conditions``). ``min_share`` is the share of the monitored
-    columns that must have drifted. ``promote`` moves the ``alias``.
+    ``given`` names a monitor if ``when`` is ``drift``, and a model family otherwise. It can be a
+    pattern, which ``labels`` narrows to projects and deployments with those labels. ``only_if`` is
+    a condition on the affected version (see ``conditions``). ``min_share`` is the fraction of
+    monitored columns that must have drifted. ``promote`` moves the ``alias``.
     """
 
     given: Name
@@ -399,20 +399,20 @@ class RuleSpec(Spec):
     @model_validator(mode="before")
     @classmethod
     def _has_limits(cls, spec: Any) -> Any:
-        """Only trainings and drift have a cool-down unless one is set."""
+        """Applies default limits. Only retraining and drift rules have a cool-down by default."""
         if not isinstance(spec, Mapping):
             return spec
-        known = {name: value for name, value in spec.items() if value is not None}
-        is_slow = known.get("when", DRIFT) == DRIFT or known.get("then") == "retrain"
-        return known if is_slow else {"cool_down": 0, "budget": 100, **known}
+        values = {name: value for name, value in spec.items() if value is not None}
+        is_slow = values.get("when", DRIFT) == DRIFT or values.get("then") == "retrain"
+        return values if is_slow else {"cool_down": 0, "budget": 100, **values}
 
     @field_validator("only_if")
     @classmethod
     def _can_hold(cls, condition: str, info: ValidationInfo) -> str:
-        """Refuses what is never known when the rule looks at it."""
+        """Rejects conditions on values that are never available for the rule's trigger."""
         names, when = names_in(condition) if condition else (), info.data.get("when")
         if when != ALERT and "alert" in names:
-            raise Refused(f"there is no alert with when: {when}", "Use when: alert.")
+            raise Refused(f"alert is not available with when: {when}", "Use when: alert.")
         if when == "version" and any(name.startswith("labels") for name in names):
             raise Refused("a new version has no labels yet", "Use when: labelled.")
         return condition
@@ -420,9 +420,9 @@ class RuleSpec(Spec):
     @model_validator(mode="after")
     def _is_consistent(self) -> RuleSpec:
         if (self.when == SCHEDULE) != bool(self.cron):
-            raise Refused("when: schedule and cron need each other", "Set both or neither.")
+            raise Refused("when: schedule and cron must be used together", "Set both or neither.")
         if self.when != DRIFT and self.min_share:
-            raise Refused("min_share belongs to when: drift", "Use only_if for other events.")
+            raise Refused("min_share only applies to when: drift", "Use only_if for other events.")
         if self.when == DRIFT and self.only_if:
             raise Refused("only_if does not apply to drift", "Use min_share.")
         if self.when == DRIFT and self.then not in ("alert", "retrain"):
@@ -431,12 +431,12 @@ class RuleSpec(Spec):
 
 
 class ScheduleSpec(Spec):
-    """When to train a family: by ``cron`` in a time zone, after new data, after other models.
+    """Trains a model family on a ``cron`` schedule, on new data, or after upstream models.
 
-    ``upstream`` names families, or their aliases as ``family@alias``. ``cool_down`` is the least
-    time between a run and the next one for a change. A time that passed while the platform was down
-    or the last run was still going on is ``missed``: the schedule makes up for the last of them, or
-    skips them. A schedule with a ``view`` in place of a family materializes that view by ``cron``.
+    ``upstream`` lists families or ``family@alias`` references. ``cool_down`` is the minimum time
+    after a run before a change triggers the next run. ``missed`` handles times that passed while
+    the platform was down or a run was in progress: run the latest, or skip them all. Set ``view``
+    instead of ``family`` to materialize that view on the ``cron`` schedule.
     """
 
     family: str = ""
@@ -457,26 +457,26 @@ class ScheduleSpec(Spec):
         if self.view and (self.new_data or self.upstream or self.promote or self.settings):
             raise ValueError("new_data, upstream, promote and settings need a family")
         if self.view and not self.cron:
-            raise ValueError("it never materializes: set cron")
+            raise ValueError("the schedule has no trigger: set cron")
         if not (self.cron or self.new_data or self.upstream):
-            raise ValueError("it never trains: set cron, new_data or upstream")
+            raise ValueError("the schedule has no trigger: set cron, new_data or upstream")
         if self.family in [read_reference(name)[0] for name in self.upstream]:
             raise ValueError(f"{self.family} cannot be upstream of itself")
         return self
 
 
 OF_LOG = ("latency_ms", "degraded")
-"""Metrics of an experiment that the prediction log has."""
+"""Experiment metrics that come from the prediction log."""
 QUALITY = "quality"
-"""The first metric of ``OF_MODEL`` that fits a model's answers."""
+"""An alias for the first model metric that suits the model's output."""
 OF_MODEL = ("logloss", "rmse", "pinball", "ndcg", "brier", "mae", "accuracy")
-"""The metrics of a model that a few rows determine. An AUC, say, needs rows of both outcomes."""
+"""Model metrics that can be computed from a few rows, unlike AUC, which needs both outcomes."""
 
 
 class ArmSpec(Spec):
-    """One version in an experiment, and the share of all units that it answers.
+    """One version in an experiment, and the fraction of units that it serves.
 
-    Without a ``version``, it is the one that answers everybody when the experiment begins.
+    ``version`` defaults to the version that is serving when the experiment starts.
     """
 
     name: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,60}$")]
@@ -485,12 +485,12 @@ class ArmSpec(Spec):
 
 
 class MetricSpec(Spec):
-    """What an experiment compares, as one number for each unit.
+    """An experiment metric, computed as one number per unit.
 
-    With a ``table`` of the lake, it is the ``sum`` or ``mean`` of a ``column`` over the unit's rows
-    ``within`` that time after its first answer, or whether it has ``any``. ``time`` is the column
-    with the time of a row, by default the event time of the table's source. Without a table,
-    ``name`` is one of those in ``OF_LOG`` and ``OF_MODEL``, or ``quality``.
+    With a lake ``table``, the metric is the ``sum`` or ``mean`` of ``column`` over the unit's rows,
+    or whether it has ``any`` rows, in the period ``within`` after its first prediction. ``time`` is
+    the timestamp column (default: the source's event time). Without a table, ``name`` must be
+    ``latency_ms``, ``degraded``, ``quality`` or a model metric such as ``logloss``.
     """
 
     name: Name
@@ -508,27 +508,29 @@ class MetricSpec(Spec):
         if not self.table and (self.column or self.time):
             raise ValueError(f"{self.name}: set the table that has the column")
         if not self.table and self.name not in (*OF_LOG, QUALITY, *OF_MODEL):
-            known = ", ".join((*OF_LOG, QUALITY, *OF_MODEL))
-            raise ValueError(f"{self.name!r} needs a table; without one, there are {known}")
+            built_in = ", ".join((*OF_LOG, QUALITY, *OF_MODEL))
+            raise ValueError(f"{self.name!r} needs a table; the built-in metrics are {built_in}")
         return self
 
     @property
     def until_known(self) -> int:
-        """How long after a unit's first answer its number is known (µs)."""
-        # The outcome of the last answer that counts may take as long again.
+        """The delay (µs) from a unit's first prediction until its metric value is final."""
+        # The outcome of the last prediction in the window can take another full window.
         return self.within * (1 if self.table or self.name in OF_LOG else 2)
 
 
 class ExperimentSpec(Spec):
-    """Compares versions of a model on the units that it answers.
+    """Compares versions of a model on live traffic.
 
-    The first of the ``arms`` is the control, the first of the ``metrics`` decides, and the others
-    must not get worse. ``by`` names the entity keys and request fields that identify a unit, by
-    default all keys. Experiments in one ``layer`` never share a unit. With ``shadow``, the second
-    arm scores the same requests as the current version, but never answers. With ``adapt``, the
-    shares move so often towards the arms that do better in the first metric. An arm that fails more
-    often than the control ends the experiment (``abort_if``). A difference is reported by mistake
-    with a probability of ``alpha`` at most, and intervals are narrowest after so many ``units``.
+    The first of the ``arms`` is the control. The first of the ``metrics`` is the primary metric,
+    and the others are guardrails. ``by`` lists the entity keys and request fields that identify a
+    unit (default: all keys). Experiments in the same ``layer`` never share a unit.
+
+    With ``shadow``, the second arm scores the same requests as the current version, but its
+    predictions are not returned. ``adapt`` is the interval at which traffic shifts toward the arms
+    with a better primary metric. The experiment stops if an arm fails more often than the control
+    (``abort_if``). ``alpha`` bounds the false positive rate, and ``units`` is the sample size for
+    which confidence intervals are tuned.
     """
 
     model: Name
@@ -546,27 +548,27 @@ class ExperimentSpec(Spec):
 
     @model_validator(mode="after")
     def _is_consistent(self) -> ExperimentSpec:
-        for what, parts in (("arm", self.arms), ("metric", self.metrics)):
+        for noun, parts in (("arm", self.arms), ("metric", self.metrics)):
             names = [part.name for part in parts]
             if len(set(names)) < len(names):
-                raise ValueError(f"two {what}s have the same name")
+                raise ValueError(f"two {noun}s have the same name")
         if not self.shadow and sum(arm.share for arm in self.arms) > 1 + 1e-9:
             raise ValueError("the shares of the arms add up to more than 1")
         if self.shadow and (len(self.arms) > 2 or any(metric.table for metric in self.metrics)):
-            raise ValueError("a shadow changes nothing: use two arms, and metrics without a table")
+            raise ValueError("a shadow experiment needs exactly two arms and no table metrics")
         if self.shadow and self.adapt:
-            raise ValueError("a shadow has no share that could adapt")
+            raise ValueError("adapt cannot be used with shadow")
         slowest = max(self.metrics, key=lambda metric: metric.until_known)
         if self.adapt and self.adapt <= slowest.until_known:
-            known = f"{slowest.name} is only known after {duration(slowest.until_known)}"
-            raise ValueError(f"{known}, so no unit would count: adapt less often")
+            reason = f"{slowest.name} is only known after {duration(slowest.until_known)}"
+            raise ValueError(f"{reason}, so no unit would count: adapt less often")
         if self.start is not None and self.stop is not None and self.stop <= self.start:
-            raise ValueError("it stops before it starts")
+            raise ValueError("stop must be later than start")
         return self
 
 
 def _read_allowed(values: Any) -> Any:
-    """Of unquoted values, ``0.40`` and ``1e3`` are numbers, but ``NO`` and ``010`` are text."""
+    """Converts unquoted ``0.40`` or ``1e3`` to numbers, leaving ``NO`` and ``010`` as strings."""
     if not isinstance(values, list):
         return values
     return [v.meaning if isinstance(v, Unquoted) and _is_number(v) else v for v in values]
@@ -581,11 +583,11 @@ Allowed = Annotated[tuple[str | float, ...], BeforeValidator(_read_allowed), Fie
 
 
 class PartSpec(Spec):
-    """A model of a chain, by its public name.
+    """One model in a chain, identified by its public name.
 
-    ``reads`` names request fields that get the answer of an earlier part: ``{risk: fraud}``. It is
-    asked for rows that fulfil all conditions in ``when``, and not those in ``unless``:
-    ``{fraud: [0.4, 0.6]}`` are numbers between these, ``{country: [DE, AT]}`` one of these texts.
+    ``reads`` fills request fields with the outputs of earlier parts: ``{risk: fraud}``. The model
+    is called for rows that match all ``when`` conditions and do not match ``unless``. A condition
+    is a numeric range, ``{fraud: [0.4, 0.6]}``, or a list of strings, ``{country: [DE, AT]}``.
     """
 
     name: Name
@@ -596,9 +598,9 @@ class PartSpec(Spec):
 
 
 class ChainSpec(Spec):
-    """Several models that answer together under one public name, by default that of the chain.
+    """Serves several models under one public name, which defaults to the chain's name.
 
-    The answer to a row is that of the last part that was asked, or the mean by ``weights``.
+    A row's prediction comes from the last part called, or is the mean weighted by ``weights``.
     """
 
     model: str = ""
@@ -647,54 +649,54 @@ SPECS: Mapping[str, type[Spec]] = {
 
 
 def checked_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, Any]:
-    """The spec with its defaults, as JSON-able data; BadInput names the wrong field.
+    """Validates a spec and returns it with defaults. Raises BadInput naming the invalid field.
 
-    The default availability of tier 1 is left out, because only a plan can choose it.
+    The default availability for tier 1 is omitted, because it is chosen during planning.
     """
     try:
-        checked = validated(SPECS[kind], dict(spec))
+        model = validated(SPECS[kind], dict(spec))
     except ValidationError as error:
-        first = _worst(error)
-        place = ".".join(["spec", *(str(part) for part in first["loc"])])
-        what = _MESSAGES.get(first["type"], first["msg"].removeprefix("Value error, "))
-        raise BadInput(f"{kind}/{name}: {place}: {what}", _hint(kind, first)) from error
-    data = checked.model_dump(mode="json")
-    is_tier_1 = isinstance(checked, ProjectSpec) and checked.tier == 1
+        problem = _worst(error)
+        path = ".".join(["spec", *(str(part) for part in problem["loc"])])
+        message = _MESSAGES.get(problem["type"], problem["msg"].removeprefix("Value error, "))
+        raise BadInput(f"{kind}/{name}: {path}: {message}", _hint(kind, problem)) from error
+    data = model.model_dump(mode="json")
+    is_tier_1 = isinstance(model, ProjectSpec) and model.tier == 1
     if is_tier_1 and (spec.get("slo") or {}).get("availability") is None:
         del data["slo"]["availability"]
     return data
 
 
 def wrong_field(error: BadInput) -> tuple[int | str, ...] | None:
-    """The path in the spec of what ``checked_spec`` rejected; None if that was something else."""
+    """Returns the path of the invalid spec field, or None if the error has another cause."""
     cause = error.__cause__
     return tuple(_worst(cause)["loc"]) if isinstance(cause, ValidationError) else None
 
 
 def _worst(error: ValidationError) -> Mapping[str, Any]:
-    """The first error, but an unknown field rather than the one that is therefore missing."""
+    """Picks the error to report. Unknown fields come first, as a typo also causes "missing"."""
     return min(error.errors(), key=lambda each: each["type"] != "extra_forbidden")
 
 
 def readable_spec(kind: str, spec: Mapping[str, Any]) -> dict[str, Any]:
-    """A checked spec with its defaults and with times and durations as people write them."""
+    """Returns a validated spec with defaults and human-readable times and durations."""
     return SPECS[kind].model_validate(dict(spec)).model_dump(mode="json", context=_FOR_PEOPLE)
 
 
-_MESSAGES = {"extra_forbidden": "there is no such field", "missing": "it is missing"}
+_MESSAGES = {"extra_forbidden": "unknown field", "missing": "required field is missing"}
 
 
 def _hint(kind: str, error: Mapping[str, Any]) -> str:
     cause = error.get("ctx", {}).get("error")
     if isinstance(cause, Refused):
         return cause.hint
-    *way, last = (str(part) for part in error["loc"] or ("spec",))
-    known, where = SPECS[kind].model_fields, kind
-    for part in way:
-        inner = known[part].annotation if part in known else None
-        for each in (inner, *get_args(inner)):  # a tuple has the specs of its items
-            if isinstance(each, type) and issubclass(each, Spec):
-                known, where = each.model_fields, f"{kind} {part}"
+    *parents, last = (str(part) for part in error["loc"] or ("spec",))
+    fields, where = SPECS[kind].model_fields, kind
+    for part in parents:
+        inner = fields[part].annotation if part in fields else None
+        for annotation in (inner, *get_args(inner)):  # a tuple has the specs of its items
+            if isinstance(annotation, type) and issubclass(annotation, Spec):
+                fields, where = annotation.model_fields, f"{kind} {part}"
     if error["type"] == "extra_forbidden":
-        return did_you_mean(last, known, "fields")
-    return f"Known fields of {where}: {', '.join(sorted(known))}."
+        return did_you_mean(last, fields, "fields")
+    return f"Known fields of {where}: {', '.join(sorted(fields))}."

@@ -25,14 +25,14 @@ from tondo.training.gallery.database_file import database_at
 from tondo.training.gallery.placeholders import Parameters, placeholders
 
 _WAS, _WORDED = "was", "worded"
-"""The keys in an event's data of the resource that it replaced or removed.
+"""The event data keys that hold the replaced or deleted resource.
 
-``_WORDED`` is used if the meaning stayed the same.
+The second key is used if only metadata changed.
 """
 PHASE = "phase"
 """The action of an event whose data has the phases ``from`` and ``to``."""
-_LITERAL = str.maketrans({sign: f"!{sign}" for sign in "!%_"})
-"""Takes the meaning of the signs in a text that a name is to contain."""
+_LITERAL = str.maketrans({char: f"!{char}" for char in "!%_"})
+"""Escapes wildcard characters in a LIKE pattern."""
 _COLUMNS = "kind, name, generation, version, created, updated, resource, status"
 _PUT = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)
     ON CONFLICT (kind, name) DO UPDATE SET generation = excluded.generation,
@@ -62,7 +62,7 @@ class Event:
 class Catalog:
     """Resources, written by compare-and-set, with the history of every change.
 
-    ``path`` is that of a SQLite file, or a database. Threads may share a catalog, but only one
+    ``path`` is a SQLite file or a database. Threads may share a catalog, but only one
     process may write: a second writer gets a Conflict that names the first. ``read_only`` takes no
     lock.
     """
@@ -95,41 +95,41 @@ class Catalog:
         self.close()
 
     def close(self) -> None:
-        """Closes the connection; a writer lets others write."""
+        """Closes the connection and releases the write lock, if held."""
         with self._mutex:
             self._db.close()
 
     def get(self, kind: str, name: str) -> Stored:
-        """One resource. Raises NotFound with the nearest names."""
+        """Returns a resource. Raises NotFound, suggesting similar names."""
         stored = self.find(kind, name)
         if stored is None:
             query = "SELECT name FROM resources WHERE kind = $1 ORDER BY name"
             with self._reading():
                 names = [row[0] for row in self._db.execute(query, (kind,))]
-            raise NotFound(f"there is no {kind} {name!r}", did_you_mean(name, names, kind))
+            raise NotFound(f"{kind} {name!r} not found", did_you_mean(name, names, kind))
         return stored
 
     def find(self, kind: str, name: str) -> Stored | None:
-        """One resource, or None if it does not exist."""
+        """Returns a resource, or None if it does not exist."""
         return next(iter(self._select("WHERE kind = $1 AND name = $2", kind, name)), None)
 
     def list(self, *kinds: str) -> tuple[Stored, ...]:
-        """All resources of these kinds, or of all if none is given, by kind and name."""
-        chosen = f"WHERE kind IN ({placeholders(len(kinds))})" if kinds else ""
-        return self._select(f"{chosen} ORDER BY kind, name", *kinds)
+        """Returns all resources of the given kinds (default: all), sorted by kind and name."""
+        clauses = f"WHERE kind IN ({placeholders(len(kinds))})" if kinds else ""
+        return self._select(f"{clauses} ORDER BY kind, name", *kinds)
 
     def page(self, *kinds: str, limit: int, after: str = "", named: str = "") -> tuple[Stored, ...]:
-        """The first resources of these kinds that follow the address ``after``, by kind and name.
+        """Returns up to ``limit`` resources after the address ``after``, by kind and name.
 
-        With ``named``, only those whose names contain this text, in any case.
+        ``named`` filters names by a case-insensitive substring.
         """
-        chosen = (
+        clauses = (
             f"WHERE kind IN ({placeholders(len(kinds), start=5)}) AND (kind, name) > ($1, $2)"
             " AND lower(name) LIKE $3 ESCAPE '!' ORDER BY kind, name LIMIT $4"
         )
         kind, _, name = after.partition("/")
         like = f"%{named.lower().translate(_LITERAL)}%"
-        return self._select(chosen, kind, name, like, limit, *kinds)
+        return self._select(clauses, kind, name, like, limit, *kinds)
 
     def newest(self, kind: str, limit: int, offset: int = 0) -> tuple[Stored, ...]:
         """The resources of a kind that were created last, the newest first."""
@@ -137,14 +137,14 @@ class Catalog:
         return self._select(latest, kind, limit, offset)
 
     def resources(self, *kinds: str) -> tuple[Resource, ...]:
-        """All resources of these kinds without their statuses, read again only after a change."""
+        """Returns resources of the given kinds without statuses, cached until the next change."""
         with self._reading():
             revision = self.revision()
-            known = self._specs.get(kinds)
-            if known is None or known[0] != revision:
+            cached = self._specs.get(kinds)
+            if cached is None or cached[0] != revision:
                 resources = tuple(stored.resource for stored in self.list(*kinds))
-                known = self._specs[kinds] = revision, resources
-            return known[1]
+                cached = self._specs[kinds] = revision, resources
+            return cached[1]
 
     def creation_times(self, *kinds: str) -> dict[str, int]:
         """When each resource of these kinds was created (UTC µs), by its address."""
@@ -155,14 +155,14 @@ class Catalog:
         return {f"{kind}/{name}": created for kind, name, created in rows}
 
     def revision(self) -> str:
-        """Another text after each change of a resource, but not of its status."""
+        """Returns a token that changes whenever a resource changes, ignoring status updates."""
         query = "SELECT position, at FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
         with self._reading():
             latest = self._db.execute(query, (PHASE,)).fetchone()
             return "{}.{}".format(*latest) if latest else ""
 
     def starting(self, kind: str, start: str) -> tuple[Stored, ...]:
-        """The resources of a kind whose names start so, by name."""
+        """Returns the resources of a kind whose names have the prefix ``start``, sorted."""
         end = start[:-1] + chr(ord(start[-1]) + 1)
         return self._select(
             "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, start, end
@@ -174,11 +174,11 @@ class Catalog:
 
     def in_phase(self, kind: str, *phases: str) -> tuple[Stored, ...]:
         """The resources of a kind in one of these phases, by name."""
-        chosen = (
+        clauses = (
             f"WHERE kind = $1 AND {STATUS_PHASE[self._db.dialect]}"
             f" IN ({placeholders(len(phases), start=2)}) ORDER BY name"
         )
-        return self._select(chosen, kind, *phases)
+        return self._select(clauses, kind, *phases)
 
     def stamps(self) -> dict[str, str]:
         """Address → a stamp that changes with the resource, but not with its status."""
@@ -189,23 +189,23 @@ class Catalog:
     def write(
         self, changes: Sequence[Put | Delete], actor: str = "", reason: str = ""
     ) -> tuple[Stored, ...]:
-        """Makes all changes or none; returns the resources that were written.
+        """Applies changes atomically and returns the written resources.
 
         Raises Conflict for a resource that was changed in the meantime.
         """
-        why = {"reason": reason} if reason else {}
+        audit_data = {"reason": reason} if reason else {}
         written = []
         with self.together():
             for change in changes:
                 if isinstance(change, Put):
-                    written.append(self._put(change, actor, why))
+                    written.append(self._put(change, actor, audit_data))
                 else:
-                    self._delete(change, actor, why)
+                    self._delete(change, actor, audit_data)
         return tuple(written)
 
     @contextmanager
     def together(self) -> Iterator[None]:
-        """Within this, changes are written to the disk at the end, all or none."""
+        """Runs the enclosed changes in one transaction."""
         with self._reading(), nullcontext() if self._db.in_transaction else self._db.transaction():
             yield
 
@@ -214,7 +214,7 @@ class Catalog:
     ) -> Stored:
         """Writes a status, without changing the resource's version. Raises NotFound.
 
-        With ``expect``, nothing is written if the status is another one by now.
+        With ``expect``, nothing is written if the status has changed in the meantime.
         """
         with self.together():
             stored = self.get(kind, name)
@@ -238,9 +238,9 @@ class Catalog:
         actor: str,
         data: Mapping[str, Any],
     ) -> Stored:
-        """Changes a status as a person ordered, and records the order (``data``) as an event.
+        """Updates a status for a user's command and records the command (``data``) as an event.
 
-        ``changed`` takes the status and the time (UTC µs).
+        ``changed`` takes the current status and the time (UTC µs) and returns the new status.
         """
         with self.together():
             stored = self.get(kind, name)
@@ -249,9 +249,9 @@ class Catalog:
             return self.set_status(kind, name, status)
 
     def note(self, kind: str, name: str, action: str, actor: str, data: Mapping[str, Any]) -> None:
-        """Records as an event what somebody did to something that is not in the catalog.
+        """Records an audit event for an object that is not stored in the catalog.
 
-        The ``action`` is none of those that change resources, which ``verify`` looks for.
+        ``action`` must not be create, update or delete, which ``verify`` checks against resources.
         """
         with self.together():
             self._record(kind, name, 0, action, actor, data)
@@ -269,38 +269,37 @@ class Catalog:
         since: int = 0,
         limit: int | None = None,
     ) -> tuple[Event, ...]:
-        """The changes of one resource, of a kind or of all, oldest first, and at most ``limit``.
+        """Returns up to ``limit`` events, oldest first, optionally filtered by kind and name.
 
-        ``after`` is the position of an event that, like those before it, is left out. So are those
-        before ``since`` (UTC µs).
+        Skips events up to and including position ``after``, and events before ``since`` (UTC µs).
         """
         # The index is only faster for one resource: || keeps SQLite from using it for a whole kind.
         of_kind = "kind || '' =" if name is None else "kind ="
-        chosen = {of_kind: kind, "name =": name, "position >": after, "at >=": since}
+        filters = {of_kind: kind, "name =": name, "position >": after, "at >=": since}
         params = Parameters()
-        tests = [f"{test} {params.bind(v)}" for test, v in chosen.items() if v is not None]
-        most = NO_LIMIT if limit is None else limit
+        predicates = [f"{test} {params.bind(v)}" for test, v in filters.items() if v is not None]
+        row_limit = NO_LIMIT if limit is None else limit
         query = (
             "SELECT position, at, kind, name, action, actor, generation, data FROM events"
-            f" WHERE {' AND '.join(tests)} ORDER BY position LIMIT {params.bind(most)}"
+            f" WHERE {' AND '.join(predicates)} ORDER BY position LIMIT {params.bind(row_limit)}"
         )
         with self._reading():
             rows = self._db.execute(query, params.values).fetchall()
         return tuple(_event(row) for row in rows)
 
     def verify(self) -> Verified:
-        """Raises DamagedData if the record of changes was altered, or a resource without it."""
+        """Raises DamagedData if the audit log was altered or a resource does not match it."""
         with self._reading(), self._db.snapshot():
             return verify(self._db)
 
     def replaced(self, kind: str) -> tuple[Resource, ...]:
-        """Every resource of a kind that was removed or changed its meaning, oldest first."""
+        """Returns the deleted and superseded generations of a kind's resources, oldest first."""
         query = "SELECT data FROM events WHERE kind = $1 AND action != 'create' ORDER BY position"
         with self._reading():
             events = [orjson.loads(data) for (data,) in self._db.execute(query, (kind,))]
         return tuple(resource_from(data[_WAS]) for data in events if _WAS in data)
 
-    def _put(self, put: Put, actor: str, why: dict[str, str]) -> Stored:
+    def _put(self, put: Put, actor: str, audit_data: dict[str, str]) -> Stored:
         resource, now = put.resource, self._clock.now()
         before = self.find(resource.kind, resource.name)
         self._check(resource.kind, resource.name, before, put.expect)
@@ -309,7 +308,7 @@ class Catalog:
         times = (stored.created_at, stored.updated_at)
         blobs = (orjson.dumps(resource_data(resource)), orjson.dumps(status_data(stored.status)))
         self._db.execute(_PUT, (*values, *times, *blobs))
-        data: dict[str, Any] = {**_summary(resource), CONTENT: digest(blobs[0]), **why}
+        data: dict[str, Any] = {**_summary(resource), CONTENT: digest(blobs[0]), **audit_data}
         if before is not None and before.generation != stored.generation:
             data[_WAS] = resource_data(before.resource)
         elif before is not None and not is_same_elsewhere(before.resource, resource):
@@ -318,20 +317,20 @@ class Catalog:
         self._record(resource.kind, resource.name, stored.generation, action, actor, data)
         return stored
 
-    def _delete(self, delete: Delete, actor: str, why: dict[str, str]) -> None:
+    def _delete(self, delete: Delete, actor: str, audit_data: dict[str, str]) -> None:
         stored = self.get(delete.kind, delete.name)
         self._check(delete.kind, delete.name, stored, delete.expect)
         query = "DELETE FROM resources WHERE kind = $1 AND name = $2"
         self._db.execute(query, (delete.kind, delete.name))
         self._known.pop((delete.kind, delete.name), None)
-        data = {**_summary(stored.resource), **why, _WAS: resource_data(stored.resource)}
+        data = {**_summary(stored.resource), **audit_data, _WAS: resource_data(stored.resource)}
         self._record(delete.kind, delete.name, stored.generation, "delete", actor, data)
 
     def _check(self, kind: str, name: str, stored: Stored | None, expect: int) -> None:
         version = stored.version if stored else 0
         if version != expect:
             raise Conflict(
-                f"{kind}/{name} is at version {version}, not {expect}: it was changed since",
+                f"{kind}/{name} is at version {version}, not {expect}: it has been modified",
                 "Run the command again and review the changes.",
             )
 
@@ -355,10 +354,10 @@ class Catalog:
             data=data,
         )
 
-    def _select(self, chosen: str, *values: str | int) -> tuple[Stored, ...]:
-        """The resources that the end of a query chooses."""
+    def _select(self, clauses: str, *values: str | int) -> tuple[Stored, ...]:
+        """Returns the resources that match a query's trailing SQL clauses."""
         with self._reading():
-            query = f"SELECT {_COLUMNS} FROM resources {chosen}"
+            query = f"SELECT {_COLUMNS} FROM resources {clauses}"
             return tuple(map(self._stored, self._db.execute(query, values).fetchall()))
 
     def _stored(self, row: Any) -> Stored:
@@ -367,10 +366,10 @@ class Catalog:
         The control loop reads thousands of rows every few seconds, and few of them change.
         """
         address = row[0], row[1]
-        known = self._known.get(address)
-        if known is None or known[0] != row:
-            known = self._known[address] = row, _stored(row)
-        return known[1]
+        cached = self._known.get(address)
+        if cached is None or cached[0] != row:
+            cached = self._known[address] = row, _stored(row)
+        return cached[1]
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
@@ -382,7 +381,7 @@ class Catalog:
 
 
 def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
-    """Copies a catalog into an empty database, whole or not at all.
+    """Atomically copies a catalog into an empty database.
 
     Raises Conflict if the database has other resources.
     """
@@ -418,14 +417,14 @@ def _stored(row: Any) -> Stored:
         resource = resource_from(orjson.loads(row[6]))
         status = status_from(orjson.loads(row[7]))
     except (ValueError, KeyError, TypeError) as error:
-        raise DamagedData(f"the catalog's row of {row[0]}/{row[1]} cannot be read") from error
+        raise DamagedData(f"the catalog row for {row[0]}/{row[1]} cannot be read") from error
     return Stored(resource, row[2], row[3], row[4], row[5], status)
 
 
 def _event(row: Any) -> Event:
     position, at, kind, name, action, actor, generation, data = row
     fields = orjson.loads(data)
-    kept = fields.pop(_WAS, None) or fields.pop(_WORDED, None)
+    previous_data = fields.pop(_WAS, None) or fields.pop(_WORDED, None)
     fields.pop(CONTENT, None)
-    was = None if kept is None else resource_from(kept)
-    return Event(position, at, kind, name, action, actor, generation, fields, was)
+    previous = None if previous_data is None else resource_from(previous_data)
+    return Event(position, at, kind, name, action, actor, generation, fields, previous)

@@ -14,7 +14,7 @@ Model = TypeVar("Model", bound=BaseModel)
 
 
 class Refused(ValueError):
-    """A wrong value, with a hint that fits better than the names of all fields."""
+    """A validation error with its own hint, shown instead of the list of known fields."""
 
     def __init__(self, what: str, hint: str) -> None:
         super().__init__(what)
@@ -22,7 +22,7 @@ class Refused(ValueError):
 
 
 def validated(model: type[Model], data: Mapping[str, Any]) -> Model:
-    """The data as a model. Raises ValidationError.
+    """Validates data against a Pydantic model. Raises ValidationError.
 
     A value such as ``no`` or ``1e3`` is text if its field accepts text, else a boolean or number.
     """
@@ -39,20 +39,20 @@ def _is_refused(error: Mapping[str, Any]) -> bool:
 
 
 def misread_values(
-    written: Any, used: Any, path: FieldPath = ()
+    raw: Any, parsed: Any, path: FieldPath = ()
 ) -> Iterator[tuple[FieldPath, Any, Any]]:
-    """The values that are blank, or booleans in place of numbers: path, written and used value.
+    """Yields (path, raw value, parsed value) for blank values and booleans used as numbers.
 
     Validation accepts both, as earlier releases did, but the result may not be what was meant.
     """
-    meaning = written.meaning if isinstance(written, Unquoted) else written
-    if isinstance(written, Mapping) and isinstance(used, Mapping):
-        for name, value in written.items():
-            yield from misread_values(value, used.get(name), (*path, name))
-    elif isinstance(written, list) and isinstance(used, list):
-        for index, pair in enumerate(zip(written, used, strict=False)):
+    meaning = raw.meaning if isinstance(raw, Unquoted) else raw
+    if isinstance(raw, Mapping) and isinstance(parsed, Mapping):
+        for name, value in raw.items():
+            yield from misread_values(value, parsed.get(name), (*path, name))
+    elif isinstance(raw, list) and isinstance(parsed, list):
+        for index, pair in enumerate(zip(raw, parsed, strict=False)):
             yield from misread_values(*pair, (*path, index))
-    elif written is None or (isinstance(meaning, bool) and type(used) in (int, float)):
-        yield path, written, used
-    elif meaning is False and used is None:  # a spec omits some fields that are 0
-        yield path, written, 0
+    elif raw is None or (isinstance(meaning, bool) and type(parsed) in (int, float)):
+        yield path, raw, parsed
+    elif meaning is False and parsed is None:  # a spec omits some fields that are 0
+        yield path, raw, 0

@@ -1,4 +1,4 @@
-"""What the condition of a rule can ask about a model version."""
+"""The facts about a model version that rule conditions can refer to."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ AlertKind = Literal[
     "budget", "data", "drift", "fallback", "late", "rollout", "skew", "spent", "stale", "unserved"
 ]
 CHOICES = {"alert": get_args(AlertKind)}
-"""The values of names that have only a few."""
+"""The allowed values of enumerated facts."""
 _IMPLAUSIBLE_AGE_DAYS = 3_600
 FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
 
@@ -25,13 +25,13 @@ FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10
 def facts_of(
     version: ModelVersion, champion: ModelVersion | None, now: int, alert: str = ""
 ) -> Facts:
-    """The facts about a version, beside the champion, at a time (UTC µs).
+    """Returns the facts about a version and the champion at ``now`` (UTC µs).
 
-    ``alert`` is the kind of the alert that the rule looks at, if it does.
+    ``alert`` is the kind of alert that triggered the rule, if any.
     """
-    beside = None if champion is None else _about(champion, now)
+    champion_facts = None if champion is None else _about(champion, now)
     gain = _gain(version, champion)
-    return {**_about(version, now), "champion": beside, "gain": gain, "alert": alert}
+    return {**_about(version, now), "champion": champion_facts, "gain": gain, "alert": alert}
 
 
 def example_facts() -> Facts:
@@ -41,20 +41,20 @@ def example_facts() -> Facts:
         family="f", digest="", service="", metrics=(auc,), primary_metric="auc", expires_at=0
     )
     facts = facts_of(version, version, 0)
-    for each in (facts, facts["champion"]):
-        each |= {"labels": defaultdict(str), "metrics": defaultdict(float)}
+    for group in (facts, facts["champion"]):
+        group |= {"labels": defaultdict(str), "metrics": defaultdict(float)}
     return facts
 
 
 def names_in(condition: str) -> Collection[str]:
-    """The names that a condition asks for, such as ``champion.labels.team``."""
+    """Returns the names that a condition refers to, such as ``champion.labels.team``."""
     return evaluate(condition, example_facts()).values.keys()
 
 
 def metrics_in(condition: str) -> set[str]:
-    """The names of the metrics that a condition asks for."""
+    """Returns the metric names that a condition refers to."""
     facts = example_facts()
-    evaluate(condition, facts)  # which adds each name that it looks up
+    evaluate(condition, facts)  # the defaultdicts record every name that is looked up
     return {*facts["metrics"], *facts["champion"]["metrics"]}
 
 
@@ -112,11 +112,11 @@ def _unknown() -> None:
 
 
 def _gain(version: ModelVersion, champion: ModelVersion | None) -> float | None:
-    """How much better the primary metric is than the champion's."""
-    known = None if champion is None else champion.metric(version.primary_metric)
-    if version.primary is None or known is None:
+    """Returns the primary metric's improvement over the champion."""
+    baseline = None if champion is None else champion.metric(version.primary_metric)
+    if version.primary is None or baseline is None:
         return None
-    from tondo.training.metrics import RISING  # which loads NumPy
+    from tondo.training.metrics import RISING  # imported late, because it loads NumPy
 
-    difference = version.primary - known
+    difference = version.primary - baseline
     return difference if version.primary_metric in RISING else -difference

@@ -1,8 +1,8 @@
-"""Earlier meanings of views that are still read, and therefore kept up to date.
+"""Tracks earlier view versions that are still in use and must stay up to date.
 
 A model keeps using the features that it was trained on, even if their definitions change. So the
 current, the previous and the next version of a deployment are readers, and so are the versions of
-an experiment, and every service that pins an earlier meaning of a view.
+an experiment, and every service that pins an earlier version of a view.
 """
 
 from __future__ import annotations
@@ -22,37 +22,37 @@ from tondo.features.definitions.views import FeatureService, FeatureView, Reques
 from tondo.training.gallery import Gallery, ModelVersion, having
 
 Readers = Mapping[str, Sequence[str]]
-"""A view's fingerprint → the sorted addresses of the resources that read that meaning."""
+"""Maps a view version's fingerprint to the sorted addresses of the resources that read it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Defined:
-    """Every current definition, and the readers of each meaning of a view."""
+    """The current definitions, and the readers of each view version."""
 
     library: Library
     readers: Readers = field(default_factory=dict)
 
     def kept_views(self) -> list[FeatureView]:
-        """The earlier meanings of views that are still read."""
+        """Returns the earlier view versions that are still in use."""
         if not self.readers:
             return []
         return [view for view in self.library.earlier_views() if view.fingerprint in self.readers]
 
     def fed_by(self, source: Source) -> list[FeatureView]:
-        """The views that a source feeds, in every meaning that is read."""
+        """Returns the views that read a source, including earlier versions still in use."""
         views = (*self.library.views(), *self.kept_views())
         return [view for view in views if view.source.name == source.name]
 
 
 def readers_in(catalog: Catalog, gallery: Gallery) -> Readers:
-    """Who reads which meaning of a view; empty if no view ever changed its meaning."""
+    """Returns the readers of each view version, or {} if no view was ever replaced."""
     if not catalog.replaced("FeatureView"):
         return {}
     readers: dict[str, set[str]] = {}
     for stored in catalog.list():
         versions = _versions(stored, gallery)
-        learned = (each for version in versions for each in version.lineage.features.values())
-        for fingerprint in (*_pinned(stored.resource), *learned):
+        trained_on = (each for version in versions for each in version.lineage.features.values())
+        for fingerprint in (*_pinned(stored.resource), *trained_on):
             readers.setdefault(fingerprint, set()).add(stored.resource.address)
     return {fingerprint: sorted(readers[fingerprint]) for fingerprint in sorted(readers)}
 

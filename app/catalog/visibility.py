@@ -1,4 +1,4 @@
-"""Which resources a caller can see: those of their projects, and those that others share."""
+"""Limits callers to the resources in their own projects and resources shared with them."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Visibility:
 
 
 def list_dependents(addresses: Sequence[str], hidden: Collection[str]) -> str:
-    """The addresses as text, with one phrase in place of all hidden ones."""
-    shown = [address for address in addresses if address not in hidden]
-    rest = ["a resource in another project"] if len(shown) < len(addresses) else []
-    return ", ".join([*shown, *rest])
+    """Joins addresses with commas, replacing all hidden addresses with one placeholder."""
+    visible = [address for address in addresses if address not in hidden]
+    rest = ["a resource in another project"] if len(visible) < len(addresses) else []
+    return ", ".join([*visible, *rest])

@@ -1,4 +1,4 @@
-"""Reads YAML documents, and knows the line and column of each of their parts."""
+"""Parses YAML documents and tracks the line and column of each field."""
 
 from __future__ import annotations
 
@@ -22,12 +22,16 @@ class Document:
 
     @property
     def address(self) -> str:
-        """``Kind/name``; empty if the document is no resource."""
-        about = self.data.get("metadata") if isinstance(self.data, Mapping) else None
-        return f"{self.data.get('kind')}/{about.get('name')}" if isinstance(about, Mapping) else ""
+        """The resource's ``Kind/name``, or "" if the document is not a resource."""
+        metadata = self.data.get("metadata") if isinstance(self.data, Mapping) else None
+        return (
+            f"{self.data.get('kind')}/{metadata.get('name')}"
+            if isinstance(metadata, Mapping)
+            else ""
+        )
 
     def place(self, *path: object) -> str:
-        """``file:line:column`` of the field at a path, or of the nearest one around it."""
+        """Returns ``file:line:column`` for the field at ``path``, or for its nearest ancestor."""
         return _place(self.file, self._locate(path)[0])
 
     def is_blank(self, *path: object) -> bool:
@@ -45,7 +49,7 @@ class Document:
 
 
 def read_documents(text: str, file: str) -> list[Document]:
-    """The documents of a YAML text that are not empty. Raises BadInput with the place."""
+    """Parses the non-empty YAML documents in ``text``. Raises BadInput with the location."""
     documents = []
     try:
         loader = Loader(text)
@@ -54,20 +58,20 @@ def read_documents(text: str, file: str) -> list[Document]:
             assert node is not None
             documents.append(Document(file, loader.construct_document(node), node))
     except yaml.MarkedYAMLError as error:
-        place = _place(file, error.problem_mark)
-        raise BadInput(f"{place}: this is not YAML: {error.problem}", _FIX) from None
+        location = _place(file, error.problem_mark)
+        raise BadInput(f"{location}: invalid YAML: {error.problem}", _FIX) from None
     except yaml.YAMLError as error:
-        raise BadInput(f"{file} is not YAML: {error}", _FIX) from None
+        raise BadInput(f"{file} is not valid YAML: {error}", _FIX) from None
     return [document for document in documents if document.data is not None]
 
 
-_FIX = "Fix the YAML at that place."
+_FIX = "Fix the YAML at that location."
 
 
 def _inside(node: yaml.Node, part: object) -> tuple[yaml.Mark, yaml.Node] | None:
-    """Where a field or item begins, and its value."""
+    """Returns the start position and value node of a mapping field or list item."""
     if isinstance(node, yaml.MappingNode):
-        for key, value in reversed(node.value):  # a key of its own overrides a merged one
+        for key, value in reversed(node.value):  # an explicit key overrides a merged one
             if key.value == str(part):
                 return key.start_mark, value
     if isinstance(node, yaml.SequenceNode) and isinstance(part, int) and part < len(node.value):

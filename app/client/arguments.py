@@ -1,4 +1,4 @@
-"""Arguments of methods as operations take them."""
+"""Converts Python API arguments to the formats that operations accept."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from tondo.features.language.expressions import micros
 from tondo.features.values.checks import how_to_write, lacks_unit
 
 Moment = datetime | str | int
-"""A time: a datetime with its zone, RFC 3339 text, or UTC µs."""
+"""A timestamp: a timezone-aware datetime, an RFC 3339 string, or UTC µs."""
 Span = date | str | tuple[date | Moment, date | Moment]
-"""A range of time: a UTC day, text such as ``FROM/UNTIL``, or its start and its excluded end."""
+"""A time range: a UTC day, a ``FROM/UNTIL`` string, or a (start, exclusive end) pair."""
 Length = timedelta | str | int
-"""A length of time: a timedelta, text such as ``7d``, or µs."""
+"""A duration: a timedelta, a string such as ``7d``, or µs."""
 
 
 class Written(TypedDict, total=False):
-    """The format of rows, where it is not evident: the options of commands that read files."""
+    """Parsing options for input whose format cannot be detected, as in commands that read files."""
 
     times: str
     dates: str
@@ -36,7 +36,7 @@ class Written(TypedDict, total=False):
 
 
 class Rows(Written, total=False):
-    """Rare options of joins, and how the rows are written."""
+    """Advanced join options, plus the input parsing options."""
 
     label_id: str
     unlabelled: str
@@ -44,12 +44,12 @@ class Rows(Written, total=False):
 
 
 def joined(names: str | Iterable[str]) -> str:
-    """Names as one text, with commas. Raises BadInput for anything but names."""
+    """Joins names with commas. Raises BadInput if a name is not a string."""
     is_one = isinstance(names, str) or not isinstance(names, Iterable)
     parts: list[object] = [names] if is_one else list(names)
     for part in parts:
         if not isinstance(part, str):
-            hint = "Pass names as text, such as 'view:feature' or ['view:*']."
+            hint = "Pass names as strings, such as 'view:feature' or ['view:*']."
             raise BadInput(f"expected a name, not a value of type {type(part).__name__}", hint)
     return ",".join(map(str, parts))
 
@@ -58,7 +58,7 @@ def json_row(name: str, row: Any) -> dict[str, Any]:
     """Keys or request fields as JSON values, from a mapping, a series or a table of one row."""
     from tondo.features.frames.frame import read_row
 
-    if isinstance(row, Mapping):  # an array or a series with one element stands for that
+    if isinstance(row, Mapping):  # an array or a series with one element becomes a scalar
         row = {key: value.item() if _is_single(value) else value for key, value in row.items()}
     values = {} if row is None else read_row(name, row)
     return {key: _whole(_json_value(f"{name}[{key!r}]", value)) for key, value in values.items()}
@@ -70,16 +70,16 @@ def _is_single(value: Any) -> bool:
 
 
 def _whole(value: Any) -> Any:
-    """A whole number as an int, which float fields take too: pandas often has floats for ints."""
+    """Converts a whole float to an int, because pandas often stores integers as floats."""
     is_whole = isinstance(value, float) and value.is_integer() and abs(value) < 2**53
     return int(value) if is_whole and str(value) != "-0.0" else value
 
 
-def _json_value(place: str, value: Any) -> Any:
+def _json_value(path: str, value: Any) -> Any:
     if isinstance(value, list):
-        return [_json_value(place, item) for item in value]
+        return [_json_value(path, item) for item in value]
     if isinstance(value, dict):
-        return {key: _json_value(place, item) for key, item in value.items()}
+        return {key: _json_value(path, item) for key, item in value.items()}
     if isinstance(value, date):
         return value.isoformat()
     if isinstance(value, Decimal):
@@ -89,24 +89,29 @@ def _json_value(place: str, value: Any) -> Any:
     if value is None or isinstance(value, str | int | float):
         return value
     if hasattr(value, "tolist"):  # a tensor or a series
-        return _json_value(place, value.tolist())
-    what = f"{place} is {value!r:.80}, which features cannot read"
-    raise BadInput(what, "Use a number, text, a time, a list of them, or None.")
+        return _json_value(path, value.tolist())
+    message = f"{path} is {value!r:.80}, which features cannot read"
+    raise BadInput(message, "Use a number, a string, a datetime, a list of these, or None.")
 
 
 def split_written(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options as fields of a request, where ``written`` says how the rows are written."""
-    written = {name: value for name, value in options.items() if name in Written.__annotations__}
-    return {**{n: v for n, v in options.items() if n not in written}, "written": written}
+    """Converts options to request fields, nesting the parsing options under ``format_options``."""
+    format_options = {
+        name: value for name, value in options.items() if name in Written.__annotations__
+    }
+    return {
+        **{n: v for n, v in options.items() if n not in format_options},
+        "written": format_options,
+    }
 
 
 def as_texts(values: Mapping[str, Any]) -> dict[str, str]:
-    """Parameters of a run, which may be of any type."""
+    """Converts a run's parameter values to strings."""
     return {name: str(value) for name, value in values.items()}
 
 
 def span_text(span: Span | None) -> str | None:
-    """A range of time as text; text stays as it is. Raises BadInput for other values."""
+    """Formats a time range; strings pass through. Raises BadInput for unsupported values."""
     if span is None or isinstance(span, str):
         return span
     if _is_day(span):
@@ -122,14 +127,14 @@ def _is_day(value: object) -> bool:
 
 
 def time_text(moment: Moment | None) -> str | None:
-    """A time as text; text stays as it is."""
+    """Formats a timestamp as RFC 3339. Strings and None pass through."""
     if moment is None or isinstance(moment, str):
         return moment
     from tondo.features.frames.values import python_value
 
     value = python_value(moment)
     if not isinstance(value, datetime | int):
-        hint = "Use a datetime with its time zone, or text such as 2025-03-01T00:00:00Z."
+        hint = "Use a datetime with its time zone, or a string such as 2025-03-01T00:00:00Z."
         raise BadInput(f"{moment!r} is not a time", hint)
     return written_time(check_microseconds(value) if isinstance(value, int) else micros(value))
 
@@ -140,16 +145,16 @@ def since_text(since: datetime | Length) -> str:
 
 
 def length_text(length: Length | None) -> str | None:
-    """A length of time as text; text stays as it is."""
+    """Formats a duration in milliseconds. Strings and None pass through."""
     if length is None or isinstance(length, str):
         return length
     from tondo.features.frames.values import python_value
 
     value = python_value(length)
     if not (isinstance(value, timedelta | int) or is_duration(value)):
-        raise BadInput(f"{length!r} is not a length of time", "Use a timedelta, or text like 7d.")
+        raise BadInput(f"{length!r} is not a duration", "Use a timedelta or a string such as 7d.")
     if isinstance(value, int) and not is_duration(value) and lacks_unit(value):
-        raise BadInput(f"the length {value} has no unit", how_to_write(value, as_text=True))
+        raise BadInput(f"the duration {value} has no unit", how_to_write(value, as_text=True))
     exact = value // timedelta(microseconds=1) if isinstance(value, timedelta) else round(value)
     if exact % MILLISECOND:
         raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")
@@ -161,7 +166,7 @@ class WrongType(BadInput, TypeError):
 
 
 def project_paths(arguments: Iterable[object]) -> list[Path]:
-    """The paths of projects or files, each given as an argument of its own or in a list."""
+    """Flattens project or file paths that were passed individually or in lists."""
     paths = []
     for argument in arguments:
         if isinstance(argument, list | tuple):

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 def arrow_table(rows: Any) -> pa.Table:
     """The rows as an Arrow table; see ``read_frame``. An unnamed pandas index is dropped.
 
-    Raises BadInput if they are not a table, or if a column has values of no one type.
+    Raises BadInput if they are not a table, or if a column has mixed types.
     """
     frame = read_frame(rows)
     for column in frame.columns:
@@ -64,30 +64,30 @@ def files_of(rows: Any, home: Path) -> Iterator[list[Path]]:
 def files_in(
     operation: AnyOperation, files: Mapping[str, Any], home: Path
 ) -> Iterator[dict[str, str | list[str]]]:
-    """The paths of the files that an operation gets, by the fields of its request.
+    """Yields an operation's input file paths, keyed by request field.
 
-    Raises BadInput for several files where it reads one.
+    Raises BadInput if a single-file field receives several files.
     """
-    places: dict[str, str | list[str]] = {}
+    paths_by_field: dict[str, str | list[str]] = {}
     with ExitStack() as stack:
         for name, rows in files.items():
             if rows is None:
                 continue
             paths = [str(path) for path in stack.enter_context(files_of(rows, home))]
             if operation.reads_many(name):
-                places[name] = paths
+                paths_by_field[name] = paths
             elif len(paths) == 1:
-                places[name] = paths[0]
+                paths_by_field[name] = paths[0]
             else:
-                hint = "Pass the folder that has the files."
+                hint = "Pass the folder that contains the files."
                 raise BadInput(f"expected one file of rows, not {len(paths)}", hint)
-        yield places
+        yield paths_by_field
 
 
 def with_added_columns(
     rows: Any, out: Path, write: Callable[[Any, Path], object], *, may_drop_rows: bool = False
 ) -> pa.Table:
-    """Has ``write`` add columns to the rows in the Arrow file ``out``, and returns the result.
+    """Calls ``write`` to save the rows with added columns to ``out``, and returns that table.
 
     Rows in memory keep the types of their own columns.
     """
@@ -100,13 +100,13 @@ def with_added_columns(
 
 
 def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResult:
-    """Has ``load`` ingest the rows, without columns in memory whose values have no one type.
+    """Calls ``load`` to ingest the rows, skipping in-memory columns with mixed types.
 
-    The report lists these as left out, and the files of folders that are not read. Raises BadInput
-    with the value if the source needs such a column.
+    The report lists the skipped columns and any skipped files in folders. Raises BadInput with the
+    offending value if the source requires a skipped column.
     """
     if rows is None or paths_of(rows):
-        # This is done by the caller, because files that are left out are not even uploaded.
+        # The client reports skipped files, because they are never uploaded.
         report, omissions = load(rows), [*omission_remarks(paths_of(rows))]
         if omissions:
             report["remarks"] = [*omissions, *report.get("remarks", ())]
@@ -119,20 +119,20 @@ def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResul
     try:
         report = load(replace(frame, columns=readable))
     except TondoError as error:
-        named = {plain(name) for name in re.findall(r"'([^']+)'", error.what)}
+        error_columns = {plain(name) for name in re.findall(r"'([^']+)'", error.what)}
         for name, problem in problems.items():
-            if plain(name) in named:
+            if plain(name) in error_columns:
                 raise problem from None
         raise
     if not problems:
         return report
-    left_out = {**report["leftOut"], **{name: problem.what for name, problem in problems.items()}}
-    return {**report, "ignored": list(left_out), "leftOut": left_out}
+    skipped = {**report["leftOut"], **{name: problem.what for name, problem in problems.items()}}
+    return {**report, "ignored": list(skipped), "leftOut": skipped}
 
 
 @contextmanager
 def scratch(home: Path) -> Iterator[Path]:
-    """A temporary folder beside the data, because the rows are as private as the data."""
+    """Yields a temporary folder inside the home, so that rows get the same access protection."""
     home.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="scratch-", dir=home) as folder:
         yield Path(folder)

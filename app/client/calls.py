@@ -1,4 +1,4 @@
-"""How an installation is asked: here, or over its control API."""
+"""The base class for running operations locally or through the control API."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ R = TypeVar("R")
 
 
 class Calls(ABC):
-    """Runs operations, here or elsewhere. The public methods of subclasses raise TondoErrors."""
+    """Runs operations locally or remotely. Public methods of subclasses raise TondoError."""
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
@@ -37,12 +37,12 @@ class Calls(ABC):
         """Runs an operation; its body may be given as a dictionary."""
 
     def _look(self, operation: Operation[..., R], **arguments: Any) -> R:
-        """Runs one that only reads, and waits for an installation that restarts."""
+        """Runs a read-only operation, retrying while the installation restarts."""
         return self._do(operation, **arguments)
 
     @abstractmethod
     def _begin(self, operation: Operation[..., Any], **arguments: Any) -> Any:
-        """The same, but begins one that takes long, and returns the id of its ``work``."""
+        """Starts a long-running operation without waiting, and returns its ``work`` ID."""
 
     @abstractmethod
     def _work(
@@ -54,10 +54,9 @@ class Calls(ABC):
         out: str | Path = "",
         **arguments: Any,
     ) -> R:
-        """Runs one that may take minutes, and shows its progress under a title.
+        """Runs a long operation to completion and shows its progress under ``title``.
 
-        ``files`` are fields of its request with tables in memory or paths, and ``out`` is the file
-        that it makes.
+        ``files`` maps request fields to in-memory tables or paths. ``out`` is the output file.
         """
 
     @abstractmethod
@@ -66,7 +65,7 @@ class Calls(ABC):
 
     @contextmanager
     def _scratch(self) -> Iterator[Path]:
-        """A temporary folder for tables, which are as private as the data."""
+        """Yields a private temporary folder for tables."""
         with TemporaryDirectory() as folder:
             yield Path(folder)
 
@@ -75,14 +74,14 @@ class Calls(ABC):
         return [] if project is None else as_documents(self._load([project])[0])
 
     def _load(self, paths: Sequence[str | Path]) -> tuple[list[Resource], list[str], list[str]]:
-        """The resources at some paths, the projects that were loaded whole, and warnings."""
+        """Returns the resources at ``paths``, the fully loaded projects, and any warnings."""
         from tondo.app.client.arguments import project_paths
         from tondo.app.projects.service.loading.paths import load_paths
 
         return load_paths(project_paths(paths), self._known_views())
 
     def _encode(self, resources: list[Resource]) -> Sequence[Resource | ResourceDocument]:
-        """Resources in the form in which they reach an operation."""
+        """Converts resources to the format that operations accept."""
         return as_documents(resources)
 
     def _audit_failure(

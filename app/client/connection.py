@@ -1,4 +1,4 @@
-"""Requests to the control API of an installation elsewhere, with files and work that takes long."""
+"""An HTTP client for a remote control API, with file transfers and long-running operations."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
 
 _SECONDS = 120.0
 _PART = 16 * 1024 * 1024
-"""The bytes of a file in one request; the API accepts twice as many."""
+"""The upload chunk size in bytes. The API accepts up to twice this size."""
 _WAIT_S = 1
-"""How long a request waits for the end of work; then the progress is shown."""
+"""The long-poll timeout, which is also the interval between progress updates."""
 _RESTARTS_S, _PAUSE_S = 60.0, 1.0
 _CHECK = "Check the address and the key, and whether the platform is up."
 
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """The address of a control API, and the key for it; without one, that of ``tondo login``.
+    """A control API's URL and key. Without a key, the ``tondo login`` credentials are used.
 
-    Names are meant as in a ``project``.
+    Names are resolved relative to ``project``.
     """
 
     url: str
@@ -41,38 +41,39 @@ class Connection:
     project: str = ""
 
     def ask(self, method: str, path: str, body: Any = None, **query: Any) -> Any:
-        """Sends a request to a route, and returns its answer.
+        """Sends a request and returns the decoded JSON response.
 
-        Raises a problem response as the error that it stands for.
+        An error response is raised as the corresponding TondoError.
         """
-        with self._asked(method, path, query, json=body) as answer:
-            answer.read()
-            return self._data(answer)
+        with self._asked(method, path, query, json=body) as response:
+            response.read()
+            return self._data(response)
 
     def page(self, path: str, **query: Any) -> str:
-        """The page at a route."""
-        with self._asked("GET", path, query) as answer:
-            answer.read()
-            return answer.text if answer.status_code == 200 else str(self._data(answer))
+        """Fetches the HTML page at ``path``."""
+        with self._asked("GET", path, query) as response:
+            response.read()
+            return response.text if response.status_code == 200 else str(self._data(response))
 
     def look(self, path: str, **query: Any) -> Any:
-        """Asks for the state of something that goes on while the API restarts.
+        """Sends a GET request, retrying while the API restarts.
 
         Raises Unavailable if that takes more than a minute.
         """
-        latest = monotonic() + _RESTARTS_S
+        deadline = monotonic() + _RESTARTS_S
         while True:
             try:
                 return self.ask("GET", path, **query)
             except Unavailable:
-                if monotonic() >= latest:
+                if monotonic() >= deadline:
                     raise
                 sleep(_PAUSE_S)
 
     def work(self, path: str, body: Any, out: Path | None, advance: Advance) -> Any:
-        """Begins work, waits for its end, and returns its result; ``out`` gets its file.
+        """Starts a long-running operation, waits for it, and returns its result.
 
-        Raises the error of the work. Ends it if this process is interrupted.
+        Downloads the output file to ``out``. Raises the operation's error if it fails, and cancels
+        the operation on KeyboardInterrupt.
         """
         id = self.ask("POST", path, body)["work"]
         try:
@@ -87,9 +88,9 @@ class Connection:
         return state["result"]
 
     def send(self, file: Path) -> str:
-        """Sends a file in parts; returns its id there. Raises NotFound if there is none."""
+        """Uploads a file in chunks and returns its ID. Raises NotFound if the file is missing."""
         if not file.is_file():
-            raise NotFound(f"there is no file {file}", "Tables and folders cannot be sent.")
+            raise NotFound(f"file {file} not found", "Tables and folders cannot be sent.")
         with file.open("rb") as source:
             first = source.read(_PART)
             id: str = self._send("POST", "/files", first, name=file.name)["file"]
@@ -98,7 +99,7 @@ class Connection:
         return id
 
     def send_rows(self, path: Path) -> str:
-        """Sends a data file or a folder of them; returns its id there.
+        """Uploads a data file or folder and returns its ID.
 
         The ``key=value`` folders in and above it are sent too, because they are columns.
         """
@@ -118,31 +119,33 @@ class Connection:
         return id
 
     def _send(self, method: str, path: str, content: bytes, /, **query: Any) -> Any:
-        with self._asked(method, path, query, content=content) as answer:
-            answer.read()
-            return self._data(answer)
+        with self._asked(method, path, query, content=content) as response:
+            response.read()
+            return self._data(response)
 
     def _fetch(self, id: str, out: Path) -> None:
-        """Writes a file that work has made, whole or not at all."""
+        """Atomically downloads an operation's output file."""
         with (
             atomic_write(out, out.with_name(f".{out.name}.part")) as temporary,
-            self._asked("GET", f"/files/{id}", {}) as answer,
+            self._asked("GET", f"/files/{id}", {}) as response,
             temporary.open("wb") as target,
         ):
-            for piece in answer.iter_bytes():
+            for piece in response.iter_bytes():
                 target.write(piece)
 
-    def _data(self, answer: httpx.Response) -> Any:
-        if "json" not in answer.headers.get("content-type", ""):
-            place = answer.headers.get("location") or "another page"
-            raise Unavailable(f"{self.url} is not a control API: it redirects to {place}", _CHECK)
-        return answer.json()
+    def _data(self, response: httpx.Response) -> Any:
+        if "json" not in response.headers.get("content-type", ""):
+            location = response.headers.get("location") or "another page"
+            raise Unavailable(
+                f"{self.url} is not a control API: it redirects to {location}", _CHECK
+            )
+        return response.json()
 
     @contextmanager
     def _asked(
         self, method: str, path: str, query: dict[str, Any], **body: Any
     ) -> Iterator[httpx.Response]:
-        """The answer to a request, whose body has not been read yet."""
+        """Sends a request and yields the streaming response."""
         import httpx
 
         from tondo.app.access.json_requests import authorities
@@ -157,14 +160,14 @@ class Connection:
                 params=query,
                 headers={"Authorization": f"Bearer {key}", PROJECT_HEADER: self.project},
                 timeout=_SECONDS,
-                trust_env=not is_on_loopback(self.url),  # the key is nothing for a proxy there
+                trust_env=not is_on_loopback(self.url),  # never proxy a loopback request's key
                 verify=authorities(),
                 **body,
-            ) as answer:
-                if answer.status_code >= 400:
-                    answer.read()
-                    raise problem(answer)
-                yield answer
+            ) as response:
+                if response.status_code >= 400:
+                    response.read()
+                    raise problem(response)
+                yield response
         except (httpx.HTTPError, httpx.InvalidURL, UnicodeError) as error:
-            what = f"{self.url} does not answer: {error or type(error).__name__}"
-            raise Unavailable(what, _CHECK) from error
+            message = f"{self.url} is not responding: {error or type(error).__name__}"
+            raise Unavailable(message, _CHECK) from error

@@ -17,7 +17,7 @@ Row = TypeVar("Row", bound=Mapping[str, Any])
 
 _log = logging.getLogger("tondo")
 has_notes: ContextVar[bool] = ContextVar("tondo_notes", default=False)
-"""Whether a command runs, which prints remarks itself."""
+"""True while a CLI command is running, because the CLI prints remarks itself."""
 
 
 class Result(dict[str, Any]):

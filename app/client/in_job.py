@@ -1,7 +1,7 @@
-"""The installation as seen from inside a job, which acts as whoever submitted it.
+"""Platform access from inside a job, with the permissions of the job's submitter.
 
-Jobs of operators keep direct access. All others go through the control API, so they get its
-permission checks and audit log, including those of operations that are added later.
+Operators' jobs have direct access. All other jobs use the control API, so its permission checks and
+audit log apply to every operation, including operations added later.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 def open_in_job(submitter: Submitter, home: Path | None, config: Path | None) -> Store:
-    """What ``tondo.open()`` returns in a job. Raises Forbidden for another installation."""
+    """Implements ``tondo.open()`` inside a job. Raises Forbidden for another installation."""
     if is_operator(submitter):
         return OperatorStore(submitter, local_platform(submitter, "tondo.open()", config, home))
     if home is not None and os.path.realpath(home) != os.path.realpath(submitter.home):
@@ -61,7 +61,7 @@ def is_operator(submitter: Submitter) -> bool:
 
 
 def refuse(submitter: Submitter, command: str) -> NoReturn:
-    """Records and raises the refusal of something that only an operator's job may do."""
+    """Raises Forbidden for an operator-only command and records the attempt in the audit log."""
     error = Forbidden(
         f"{command} needs the operator role, and this job acts as {submitter.name}",
         "Ask an operator to do this.",
@@ -101,12 +101,12 @@ class OperatorStore(Store):
         self._opened = platform
 
     def with_stored_names(self) -> Store:
-        """The same installation for names as they are stored, whichever project one works in."""
+        """Returns a client that uses stored names as is, ignoring the current project."""
         return OperatorStore(self._submitter, replace(self._platform, project=STORED))
 
 
 class JobStore(Remote):
-    """The platform that runs this job, through its control API and as the job's submitter."""
+    """A control API client for the platform that runs this job, acting as the job's submitter."""
 
     def __init__(self, submitter: Submitter, project: str = "") -> None:
         super().__init__(submitter.url)
@@ -118,7 +118,7 @@ class JobStore(Remote):
         return f"tondo.open() as {self._submitter.name}"
 
     def with_stored_names(self) -> JobStore:
-        """The same installation for names as they are stored, whichever project one works in."""
+        """Returns a client that uses stored names as is, ignoring the current project."""
         return JobStore(self._submitter, STORED)
 
     def up(self) -> None:
@@ -142,13 +142,13 @@ class JobStore(Remote):
         return find_set(_own_platform(self._submitter).home, id)
 
     def _code_to_send(self, model: str, project: Path | None) -> Path | None:
-        """The job's working directory comes before the code that the platform has."""
+        """Returns the code folder to upload, preferring the working directory to applied code."""
         return project or (Path.cwd() if model_files(Path.cwd()) else None)
 
     def _why_here(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
-        """A job's driver trains in its own process, which has the job's packages and variables."""
+        """Returns the reason to train in process, or "". A driver has the job's environment."""
         return "it is a Ray job" if in_ray_job() and _has_home(self._submitter) else ""
 
     def _train_here(

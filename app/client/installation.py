@@ -1,4 +1,4 @@
-"""Collects the methods that ``Store`` and ``Remote`` share from all subjects."""
+"""Combines the method mixins shared by ``Store`` and ``Remote``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``tondo.open()``: the commands of ``tondo`` in Python, on tables in memory.
+"""The client returned by ``tondo.open()``: the CLI's commands as Python methods.
 
 Methods are named after the commands and return the data of ``-o json``.
 """
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class Store(Installation):
-    """An installation: its features, models and resources.
+    """A client for the features, models and resources of a local installation.
 
     Rows may be an Arrow table, a pandas or Polars frame, a DuckDB relation, a list of dictionaries
     or the path of a file; tables come back as Arrow tables. Methods raise a ``TondoError``, which
@@ -47,7 +47,7 @@ class Store(Installation):
         return f"tondo.open({str(self._platform.home.root)!r})"
 
     def with_stored_names(self) -> Store:
-        """The same installation for names as they are stored, whichever project one works in."""
+        """Returns a client that uses stored names as is, ignoring the current project."""
         return Store(replace(self._platform, project=STORED))
 
     # The platform
@@ -68,16 +68,17 @@ class Store(Installation):
             restart(self._platform, advance)
 
     def down(self) -> None:
-        """Stops what ``up`` started."""
+        """Stops the processes that ``up`` started."""
         from tondo.app.cluster.service.down import down
 
         with progress("down") as advance:
             down(self._platform, advance)
 
     def watch(self, since: str = "now") -> Iterator[WatchedChange]:
-        """Yields each change, and each failed or refused attempt, as it happens, without end.
+        """Streams changes, including failed and rejected attempts, until you stop iterating.
 
-        ``since`` is the ``token`` of an earlier change, after which it goes on, or ``start``.
+        Args:
+            since: ``"now"``, ``"start"``, or the ``token`` of a change to resume after.
         """
         from tondo.app.audit.service.log import follow
 
@@ -91,9 +92,14 @@ class Store(Installation):
         features: str | Iterable[str],
         **options: Any,
     ) -> TrainingSet:
-        """Joins rows into a stored training set, as ``make_set`` does, and opens it.
+        """Creates a stored training set with a point-in-time join and opens it.
 
         Find the set later with ``load_training_set`` or ``sets``.
+
+        Args:
+            rows: The spine, as an in-memory table or a file path.
+            features: A feature service name, or references such as ``"view:feature"``.
+            **options: Passed to ``make_set``.
         """
         from tondo.app.data.service.retrieval import find_set
 
@@ -110,8 +116,8 @@ class Store(Installation):
     def _begin(self, operation: AnyOperation, **arguments: Any) -> Any:
         from tondo.app.operations.worker import begin
 
-        platform, who = self._platform, self._identity
-        return begin(platform, who, operation, **operation.named(platform, who, **arguments))
+        platform, caller = self._platform, self._identity
+        return begin(platform, caller, operation, **operation.named(platform, caller, **arguments))
 
     def _work(
         self,
@@ -141,7 +147,12 @@ class Store(Installation):
         return in_ray_job()
 
     def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
-        """Waits for a run that was started, and returns it. Raises the reason if it failed."""
+        """Waits for a training run to finish and returns it. Raises its error if it failed.
+
+        Args:
+            run: The run ID.
+            advance: A progress callback that takes (step, completed, total).
+        """
         from tondo.app.runs.service.training import follow
 
         follow(self._platform, run, advance)
@@ -150,11 +161,11 @@ class Store(Installation):
     def _why_here(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
-        """Why ``train`` would train in this process; empty if it starts a Ray job."""
+        """Returns the reason to train in this process, or "" to start a Ray job."""
         from tondo.app.runs.service.training import why_here
 
         if request.get("search", {}).get("resume"):
-            return ""  # it goes on as it began
+            return ""  # a resumed search runs the way it was started
         return why_here(self._platform, self._request(model, request, project))
 
     def _train_here(
@@ -181,11 +192,11 @@ class Store(Installation):
         from tondo.app.runs.operations import Training, request_of
 
         body = checked(Training, {**request, "family": model})
-        place = None if project is None else Path(project)
-        return request_of(self._platform, body, model, place)
+        project_dir = None if project is None else Path(project)
+        return request_of(self._platform, body, model, project_dir)
 
     def _encode(self, resources: list[Resource]) -> list[Resource]:
-        return resources  # with their files, for error messages and for trainings
+        return resources  # preserves file paths for error messages and training runs
 
     def _audit_failure(
         self, kind: str, name: str, action: str, what: str = ""

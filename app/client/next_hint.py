@@ -1,4 +1,4 @@
-"""The last line of a command: the next command to run."""
+"""Suggests the next command at the end of a command's output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``tondo.open()`` and ``tondo.connect()``: choose how to reach an installation, and as whom."""
+"""The Python API's entry points, ``tondo.open()`` and ``tondo.connect()``."""
 
 from __future__ import annotations
 
@@ -22,10 +22,14 @@ __all__ = ["Store", "connect", "open"]
 
 @boundary
 def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = None) -> Store:
-    """Opens the installation at ``home``, else at ``TONDO_HOME`` (default: ``.tondo``).
+    """Opens a local installation.
 
-    ``config`` is a settings file that overrides the defaults. While the platform is up, the
-    settings that it was started with apply. In a job, the result acts as whoever submitted it.
+    Inside a job, the client acts as the job's submitter.
+
+    Args:
+        home: The home directory. Defaults to ``TONDO_HOME``, then ``.tondo``.
+        config: A settings file that overrides the defaults. While the platform is running,
+            the settings that it was started with apply.
     """
     config = None if config is None else Path(config)
     if (submitter := current_submitter()) is not None:
@@ -38,10 +42,12 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
 
 @boundary
 def connect(url: str, key: str = "") -> Remote:
-    """Opens the installation at an address such as ``https://tondo.example.com``.
+    """Connects to a remote installation through its control API.
 
-    Without an API ``key``, you are who ``tondo login`` has signed in. In a job, you are whoever
-    submitted it, and another platform needs a key.
+    Args:
+        url: The installation's URL, such as ``https://tondo.example.com``.
+        key: An API key. Defaults to your ``tondo login`` credentials or, inside a job, the
+            submitter's identity. A job needs a key to reach any other platform.
     """
     from tondo.app.client.remote import Remote
 
@@ -49,9 +55,9 @@ def connect(url: str, key: str = "") -> Remote:
     if submitter is None:
         return Remote(url, key)
     if not submitter.is_at(url):  # the sign-ins on this machine are not the submitter's
-        what = f"a job needs an API key for {url}"
+        message = f"a job needs an API key for {url}"
         raise Usage(
-            what, "Pass one. For the job's own platform, use tondo.open() without TONDO_URL."
+            message, "Pass a key. For the job's own platform, use tondo.open() without TONDO_URL."
         )
     from tondo.app.client.in_job import JobStore
 

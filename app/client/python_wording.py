@@ -1,4 +1,4 @@
-"""Rewords errors about rows for callers in Python, who have arguments and no options."""
+"""Rewrites input errors to mention Python arguments instead of CLI options."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ _OPTION = re.compile(r"--(times?|dates|decimal|encoding|sheet|label-on|label-id|
 
 @contextmanager
 def in_python_terms(*, is_in_memory: bool) -> Iterator[None]:
-    """Rewords the block's errors, unless a command runs: ``--times UTC`` becomes ``times="UTC"``.
+    """Rewrites errors for Python callers: ``--times UTC`` becomes ``times="UTC"``.
 
-    For rows in memory, they no longer name the temporary file.
+    For in-memory rows, the temporary file's name is replaced too. Does nothing in a CLI command.
     """
     try:
         yield
     except TondoError as error:
         if not has_notes.get():
-            what = _FILE.sub("the table", error.what) if is_in_memory else error.what
+            message = _FILE.sub("the table", error.what) if is_in_memory else error.what
             hint = error.hint if "tondo " in error.hint else _with_arguments(error.hint)
             if is_in_memory:
                 hint = hint.replace(" the file", " the table")
             if error.args[:2] == (error.what, error.hint):
-                error.args = (what, hint, *error.args[2:])
-            error.what, error.hint = what, hint
+                error.args = (message, hint, *error.args[2:])
+            error.what, error.hint = message, hint
         raise
 
 

@@ -1,4 +1,4 @@
-"""``tondo.connect()``: an installation elsewhere, through its control API.
+"""The client returned by ``tondo.connect()``, which uses a remote control API.
 
 Methods are named after those of ``Store``, and return the same data.
 """
@@ -40,15 +40,15 @@ _log = logging.getLogger("tondo.connection")
 _WAIT_S = 30
 _POLL_S = 1.0
 _BEGINS_S = 600.0
-"""How long the job of a training may take to start."""
+"""Timeout for a training job to start."""
 
 
 class Remote(Installation):
-    """An installation elsewhere. Projects are loaded here, and only their data is sent."""
+    """A client for a remote installation. Projects are loaded locally and sent as data."""
 
     def __init__(self, url: str, key: str = "") -> None:
         if key and not is_private(url):
-            _log.warning("%s gets the API key unencrypted. Use https:// if there is one.", url)
+            _log.warning("Sending the API key unencrypted to %s. Use https:// if available.", url)
         self._connection = Connection(url.rstrip("/"), key, project_here())
 
     def __repr__(self) -> str:
@@ -79,9 +79,9 @@ class Remote(Installation):
             )
         has_type = "type" in operation.fields
         if out and has_type:
-            check_output(Path(out))  # before minutes of work
+            check_output(Path(out))  # fail early, before minutes of work
         elif out and not Path(out).absolute().parent.is_dir():
-            raise BadInput(f"there is no folder {Path(out).absolute().parent}", "Create it first.")
+            raise BadInput(f"folder {Path(out).absolute().parent} not found", "Create it first.")
         with progress(title) as advance, self._sent(operation, files or {}) as ids:
             if ids:
                 arguments["request"] = {**arguments["request"], **ids}
@@ -93,33 +93,39 @@ class Remote(Installation):
 
     @contextmanager
     def _sent(self, operation: AnyOperation, files: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
-        """Sends files, tables in memory and the folders of projects; yields their ids there."""
+        """Uploads files, in-memory tables and project folders, and yields their IDs."""
         with ExitStack() as stack:
             folder = files.get("code")
             code = {} if folder is None else {"code": stack.enter_context(packed(Path(folder)))}
-            places = stack.enter_context(files_in(operation, {**files, **code}, Path(gettempdir())))
-            yield {name: self._send(name, paths) for name, paths in places.items()}
+            paths_by_field = stack.enter_context(
+                files_in(operation, {**files, **code}, Path(gettempdir()))
+            )
+            yield {name: self._send(name, paths) for name, paths in paths_by_field.items()}
 
     def _send(self, field: str, paths: str | list[str]) -> str | list[str]:
         send = self._connection.send_rows if field == ROWS else self._connection.send
         return send(Path(paths)) if isinstance(paths, str) else [send(Path(p)) for p in paths]
 
     def _known_views(self) -> Sequence[FeatureView]:
-        known = [
+        resources = [
             read_document(each, self._connection.url) for each in self.ask("GET", "/definitions")
         ]
-        return views_in(known) + lent_views(known)
+        return views_in(resources) + lent_views(resources)
 
     def _look(self, operation: AnyOperation, **arguments: Any) -> Any:
         _, path, _, query = operation.request(**arguments)
         return self._connection.look(path, **query)
 
     def watch(self, since: str = "now") -> Iterator[WatchedChange]:
-        """Gives each change after a token as soon as it happens; does not end."""
+        """Streams changes as they happen, until you stop iterating.
+
+        Args:
+            since: ``"now"``, ``"start"``, or the ``token`` of a change to resume after.
+        """
         while True:
-            news: ChangeFeedPage = self.ask("GET", "/changes", since=since, wait=_WAIT_S)
-            yield from news["changes"]
-            since = news["next"]
+            page: ChangeFeedPage = self.ask("GET", "/changes", since=since, wait=_WAIT_S)
+            yield from page["changes"]
+            since = page["next"]
 
     # Training
 
@@ -131,40 +137,50 @@ class Remote(Installation):
             return self._connection.send(file)
 
     def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
-        """Waits for a run that was started, and returns it. Raises the reason if it failed.
+        """Waits for a training run to finish and returns it.
 
-        Raises Unavailable if the run is not on record for too long.
+        Raises the run's error if it failed, or Unavailable if it does not start within 10 minutes.
+
+        Args:
+            run: The run ID.
+            advance: A progress callback that takes (step, completed, total).
         """
-        latest = monotonic() + _BEGINS_S
+        deadline = monotonic() + _BEGINS_S
         while True:
             try:
                 return self._ended(self.follow_run(run, advance))
-            except NotFound:  # the run is on record once its job has started
-                if monotonic() >= latest:
-                    what = f"{run} did not begin within {_BEGINS_S:g} s"
+            except NotFound:  # the run is only recorded once its job has started
+                if monotonic() >= deadline:
+                    message = f"{run} did not start within {_BEGINS_S:g} s"
                     hint = f"Read its log with Ray's client: ray job logs {job_of(run)}"
-                    raise Unavailable(what, hint) from None
+                    raise Unavailable(message, hint) from None
             sleep(_POLL_S)
 
     def _code_to_send(self, model: str, project: Path | None) -> Path | None:
-        """The project folder to train with, or None to train with the code that is there.
+        """Returns the project folder to upload, or None to train with the server's code.
 
-        Without a ``project``, the current folder is sent if the model was not applied there.
+        Without ``project``, the current folder is used unless the model was applied on the server.
         """
         if project is not None or not model_files(Path.cwd()):
             return project
-        is_there = self.resource("ModelFamily", model)["metadata"]["origin"]
-        return None if is_there else Path.cwd()
+        server_path = self.resource("ModelFamily", model)["metadata"]["origin"]
+        return None if server_path else Path.cwd()
 
     def _is_other_code(self, origin: Path) -> bool:
-        """Always: on another machine, even the same path is another file."""
+        """Returns True, because the same path on another machine is a different file."""
         return True
 
     # Shared
 
     def ask(self, method: str, path: str, body: Any = None, **query: Any) -> Any:
-        """Sends a request to a route of the control API, and returns its answer.
+        """Sends a raw request to the control API and returns the decoded JSON response.
 
-        Raises a problem response as the error that it stands for.
+        An error response is raised as the corresponding TondoError.
+
+        Args:
+            method: The HTTP method.
+            path: The route below ``/api/v1``, such as ``"/resources/Deployment"``.
+            body: The JSON request body.
+            **query: The query parameters.
         """
         return self._connection.ask(method, path, body, **query)

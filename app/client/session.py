@@ -1,4 +1,4 @@
-"""What the commands share: the open installation, and parsing of ``name=value`` options."""
+"""Shared CLI state: the open installation, and parsing of ``name=value`` options."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ _current: ContextVar[_Session] = ContextVar("tondo_session")
 
 @contextmanager
 def new_session(command: str = "this command") -> Iterator[None]:
-    """One run of a command, which opens the installation at most once."""
+    """Scopes one CLI invocation, so that the installation is opened at most once."""
     from tondo.app.client.display import has_notes
 
-    token, noted = _current.set(_Session(command)), has_notes.set(True)
+    token, notes_token = _current.set(_Session(command)), has_notes.set(True)
     try:
         yield
     finally:
         _current.reset(token)
-        has_notes.reset(noted)
+        has_notes.reset(notes_token)
 
 
 def use_config(config: Path | None) -> None:
@@ -50,7 +50,7 @@ def use_config(config: Path | None) -> None:
 def platform() -> Platform:
     """The installation that this command works with, opened once.
 
-    This is direct access, so it raises Forbidden in the job of anybody but an operator.
+    This is direct access, so it raises Forbidden in a non-operator's job.
     """
     from tondo.app.installation.compose import open_platform
     from tondo.app.installation.current_project import project_here
@@ -63,16 +63,16 @@ def platform() -> Platform:
         if session.platform is None:
             session.platform = local_platform(submitter, session.command, session.config)
         return session.platform
-    if (place := elsewhere()) is not None:
-        what = f"this command cannot be used over the control API of {place[0]}"
-        raise Usage(what, f"Run it on the platform's machine, or unset {URL_VARIABLE}.")
+    if (remote := elsewhere()) is not None:
+        message = f"this command cannot be used over the control API of {remote[0]}"
+        raise Usage(message, f"Run it on the platform's machine, or unset {URL_VARIABLE}.")
     if session.platform is None:
         session.platform = replace(open_platform(session.config), project=project_here())
     return session.platform
 
 
 def here() -> Store | Remote:
-    """The installation that this command works with, which may be elsewhere."""
+    """Returns the local or remote client for the current command."""
     from tondo.app.installation.settings import elsewhere
 
     if (submitter := _submitter()) is not None:
@@ -80,10 +80,10 @@ def here() -> Store | Remote:
 
         is_direct = is_operator(submitter)
         return OperatorStore(submitter, platform()) if is_direct else JobStore(submitter)
-    if (place := elsewhere()) is not None:
+    if (remote := elsewhere()) is not None:
         from tondo.app.client.opening import connect
 
-        return connect(*place)
+        return connect(*remote)
     from tondo.app.client.local import Store
 
     return Store(platform())
@@ -101,16 +101,16 @@ def refuse_in_job() -> None:
 
 
 def _submitter() -> Submitter | None:
-    """Whom this job acts for, unless ``TONDO_URL`` names another platform than its own."""
+    """Returns the current job's submitter, unless ``TONDO_URL`` points to another platform."""
     from tondo.app.installation.jobs.submitters import current_submitter
     from tondo.app.installation.settings import elsewhere
 
-    submitter, place = current_submitter(), elsewhere()
-    return submitter if submitter and (place is None or submitter.is_at(place[0])) else None
+    submitter, remote = current_submitter(), elsewhere()
+    return submitter if submitter and (remote is None or submitter.is_at(remote[0])) else None
 
 
 def library(project: Path | None) -> Library:
-    """The definitions to work with: those of a project directory, else the applied ones."""
+    """Returns the definitions in a project directory, or the applied definitions by default."""
     installation = platform()
     if project is None:
         return installation.library()
@@ -120,18 +120,18 @@ def library(project: Path | None) -> Library:
 
 
 def pairs(texts: Sequence[str], option: str) -> dict[str, str]:
-    """``k=v`` texts as a dictionary. Raises Usage for anything else."""
+    """Parses ``name=value`` strings into a dict. Raises Usage for invalid input."""
     values = {}
     for text in texts:
         name, equals, value = text.partition("=")
         if not (name and equals):
-            raise Usage(f"{option} {text!r} is not a pair", f"Write {option} name=value.")
+            raise Usage(f"{option} {text!r} is not a name=value pair", f"Use {option} name=value.")
         if name in values:
-            raise Usage(f"{option} gives {name!r} twice", "Give each name once.")
+            raise Usage(f"{option} sets {name!r} twice", "Pass each name once.")
         try:
             text.encode()
         except UnicodeEncodeError:
-            what = f"{option} {name!a}: the value is not valid UTF-8"
-            raise Usage(what, "Set the terminal to UTF-8.") from None
+            message = f"{option} {name!a}: the value is not valid UTF-8"
+            raise Usage(message, "Set the terminal to UTF-8.") from None
         values[name] = value
     return values

@@ -35,9 +35,9 @@ class Control(Protocol):
 
 @contextmanager
 def control(platform: Platform, who: str) -> Iterator[Control]:
-    """The control plane: its actor while the platform is up, else a service in this process.
+    """Connects to the control actor, or to an in-process service if the platform is down.
 
-    Raises Conflict, naming the process, while another one writes to the catalog.
+    Raises Conflict, naming the process, if another process is writing to the catalog.
     """
     cluster = platform.cluster()
     if cluster is not None:
@@ -75,14 +75,14 @@ class ActorControl:
             raise
         except (GetTimeoutError, RayActorError, ValueError) as error:
             raise Unavailable(
-                f"the control actor does not answer: {type(error).__name__}",
+                f"the control actor is not responding: {type(error).__name__}",
                 "Run tondo status. To restart the platform, run tondo down, then tondo up.",
             ) from error
 
 
 @dataclass(frozen=True)
 class ControlledGallery(Gallery):
-    """Reads Gallery's database, and sends changes to the control plane."""
+    """A model registry that reads the database directly and writes through the control plane."""
 
     platform: Platform
     commands: Control
@@ -113,16 +113,16 @@ class ControlledGallery(Gallery):
     def label(
         self, family: str, version: int, labels: Mapping[str, str | None], *, actor: str = ""
     ) -> ModelVersion:
-        about = {"family": family, "version": version, "labels": dict(labels), "actor": actor}
-        return from_data(self.commands.ask("label_version", about))
+        arguments = {"family": family, "version": version, "labels": dict(labels), "actor": actor}
+        return from_data(self.commands.ask("label_version", arguments))
 
     def prune(self, versions: Iterable[tuple[str, int]], *, actor: str = "") -> None:
-        about = {"versions": [list(name) for name in versions], "actor": actor}
-        self.commands.ask("prune_versions", about)
+        arguments = {"versions": [list(name) for name in versions], "actor": actor}
+        self.commands.ask("prune_versions", arguments)
 
     def restore(self, family: str, version: int, *, actor: str = "") -> None:
-        about = {"family": family, "version": version, "actor": actor}
-        self.commands.ask("restore_version", about)
+        arguments = {"family": family, "version": version, "actor": actor}
+        self.commands.ask("restore_version", arguments)
 
     def move_alias(
         self,
@@ -140,5 +140,5 @@ class ControlledGallery(Gallery):
 
 
 def controlled_gallery(platform: Platform, commands: Control) -> Gallery:
-    """The gallery for jobs, which change it through the control plane."""
+    """Returns a model registry for jobs, which must write through the control plane."""
     return ControlledGallery(platform, commands)

@@ -1,4 +1,4 @@
-"""What follows from a change: data to recompute, affected readers, and models to retrain."""
+"""Describes a change's impact: data to recompute, affected readers and models to retrain."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _READING = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as"
 class Consequences:
     """Consequences of changes, given all resources after them and the sizes of lake tables.
 
-    ``library`` holds the same resources, and the earlier meanings of views. Resources with an
+    ``library`` holds the same resources, and the earlier versions of views. Resources with an
     address in ``hidden`` are counted, but never named.
     """
 
@@ -36,26 +36,26 @@ class Consequences:
     hidden: Collection[str] = ()
 
     def of_new(self, resource: Resource) -> tuple[str, ...]:
-        """What a new resource requires."""
+        """Returns the notes and follow-up steps for a new resource."""
         view = resource.definition
         if isinstance(view, Source) and view.has_facts:
             return (
-                "no times: the first load has always been valid, later ones from their arrival",
+                "no event time: the first load is valid for all past times, later loads on arrival",
             )
         if not isinstance(view, FeatureView):
             return ()
-        place = view.source.table
+        location = view.source.table
         if view.source.at is None:
-            size = self.sizes.get(place)
-            shown = "no rows yet" if size is None else f"{size.rows:,} rows{_bytes(size.bytes)}"
-            place = f"{place}: {shown}"
-        return (f"run tondo features materialize {view.name} ({place})", *_ranges(view))
+            size = self.sizes.get(location)
+            size_text = "no rows yet" if size is None else f"{size.rows:,} rows{_bytes(size.bytes)}"
+            location = f"{location}: {size_text}"
+        return (f"run tondo features materialize {view.name} ({location})", *_ranges(view))
 
     def of_change(self, before: Resource, resource: Resource) -> tuple[str, ...]:
-        """What must be done again after a change of meaning, and what the change affects."""
+        """Returns the follow-up steps and affected resources for a semantic change."""
         hidden = sum(address in self.hidden for address in self._all_readers(resource))
-        elsewhere = f"affects {hidden:,} resource{'s' * (hidden != 1)} in other projects"
-        return (*self._visible_effects(before, resource), *([elsewhere] if hidden else []))
+        hidden_note = f"affects {hidden:,} resource{'s' * (hidden != 1)} in other projects"
+        return (*self._visible_effects(before, resource), *([hidden_note] if hidden else []))
 
     def _visible_effects(self, before: Resource, resource: Resource) -> tuple[str, ...]:
         definition, effects = resource.definition, list(self.of_new(resource))
@@ -82,7 +82,7 @@ class Consequences:
         if changed and size is not None and (size.rows or "expect=" in changed):
             yield (
                 f"the change of {changed} only affects new loads: the rows stored in {new.table} "
-                f"({size.rows:,}) keep the old reading"
+                f"({size.rows:,}) are not reprocessed"
             )
             yield _how_to_reload(new)
 
@@ -91,28 +91,28 @@ class Consequences:
         for resource in self.resources:
             if resource.address in touched and resource.kind in ("Source", "FeatureView"):
                 yield from topic_warnings(resource.definition)
-            why = resource.spec.get("definition", {}).get("deprecated")
-            users = sorted(self._visible_readers(resource.address)) if why else []
+            reason = resource.spec.get("definition", {}).get("deprecated")
+            users = sorted(self._visible_readers(resource.address)) if reason else []
             if users and not {resource.address, *users}.isdisjoint(touched):
                 readers = ", ".join(users)
-                yield f"{resource.address} is deprecated ({why}) and still read by {readers}"
+                yield f"{resource.address} is deprecated ({reason}) and still read by {readers}"
 
     def _learned(self, before: Resource, resource: Resource) -> Iterator[str]:
-        """Models to retrain, and deployments that keep using the old meaning."""
+        """Yields notes on models to retrain and deployments that still use the old definition."""
         services = self._reached(resource, "FeatureService")
         services += [resource.name] if resource.kind == "FeatureService" else []
         for service in services:
             for model in _names(self._visible_readers(f"FeatureService/{service}"), "ModelFamily"):
-                yield f"model {model} consumes service {service}: train it again"
+                yield f"model {model} consumes service {service}: retrain it"
         deployments = self._reached(resource, "Deployment") if services else []
         if deployments:
-            who = f"deployment {deployments[0]} keeps"
+            subject = f"deployment {deployments[0]} keeps"
             if len(deployments) > 1:
-                who = f"the deployments {', '.join(deployments)} keep"
-            yield f"{who} using the old meaning, {self._future_of(before)}"
+                subject = f"the deployments {', '.join(deployments)} keep"
+            yield f"{subject} using the old definition, {self._future_of(before)}"
 
     def _future_of(self, before: Resource) -> str:
-        """What happens to an old meaning that is still read."""
+        """Describes what happens to an old definition that is still in use."""
         view = before.definition
         earlier = {view.fingerprint for view in self.library.earlier_views()}
         if isinstance(view, FeatureView) and view.fingerprint not in earlier:
@@ -121,8 +121,8 @@ class Consequences:
                 "was trained on the new one"
             )
         if not isinstance(view, FeatureView):  # each of its views says whether it is updated
-            return "until a version is served that was trained on the new one"
-        return "which is updated until a version is served that was trained on the new one"
+            return "until a version trained on the new one is served"
+        return "which is updated until a version trained on the new one is served"
 
     @cached_property
     def _readers(self) -> Mapping[str, list[str]]:
@@ -137,7 +137,7 @@ class Consequences:
         return [each for each in self._readers.get(address, ()) if each not in self.hidden]
 
     def _reached(self, resource: Resource, kind: str) -> list[str]:
-        """The names of everything visible of a kind that needs the resource, directly or not."""
+        """Returns the names of a resource's visible transitive dependents of one kind."""
         return _names(self._all_readers(resource).difference(self.hidden), kind)
 
     def _all_readers(self, resource: Resource) -> set[str]:
@@ -151,7 +151,7 @@ class Consequences:
 
 
 def _load_options(source: Source) -> dict[str, object]:
-    """What decides which rows of a file are stored, and with which values."""
+    """Returns the source options that affect which rows and values are stored at ingestion."""
     options = {name: getattr(source, name) for name in _READING}
     expect = source.expect
     rules = {structure(r) for r in expect.rows.values()} if isinstance(expect, Expect) else set()
@@ -163,16 +163,16 @@ def _load_options(source: Source) -> dict[str, object]:
 def _how_to_reload(source: Source) -> str:
     command = f"tondo features ingest {source.name} FILES"
     if source.stream is not None:  # no file has the rows that came through the stream
-        return f"to replace those of a range, run {command} --replace FROM/UNTIL"
+        return f"to replace the rows in a time range, run {command} --replace FROM/UNTIL"
     return f"to replace them all, pass all their files to {command} --replace all"
 
 
 def _ranges(view: FeatureView) -> Iterator[str]:
-    """How much more than their length windows cover, because they move in steps."""
+    """Yields a note on how far hopping windows can extend beyond their nominal length."""
     windows = sorted({a.window for a in view.aggregations.values() if a.window is not None})
-    more = [f"{duration(w)} by up to {duration(hop_of(w, view.hop))}" for w in windows]
-    if more:
-        yield f"windows reach further back than they say: {', '.join(more)} (see hop=)"
+    overshoots = [f"{duration(w)} by up to {duration(hop_of(w, view.hop))}" for w in windows]
+    if overshoots:
+        yield f"windows can exceed their nominal length: {', '.join(overshoots)} (see hop=)"
 
 
 def _names(addresses: Iterable[str], kind: str) -> list[str]:
@@ -180,7 +180,7 @@ def _names(addresses: Iterable[str], kind: str) -> list[str]:
 
 
 def _bytes(count: int) -> str:
-    """A comma and the size in a unit that leaves one to three digits; empty for 0."""
+    """Formats a byte count as a suffix such as ``, 1.5 MB``, or "" for 0."""
     size, units = float(count), ["bytes", "kB", "MB", "GB", "TB", "PB"]
     while size >= 999.5 and len(units) > 1:
         size, units = size / 1000, units[1:]

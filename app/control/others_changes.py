@@ -1,4 +1,4 @@
-"""Keeps the changes of others from being overwritten unseen."""
+"""Prevents an apply from silently overwriting other users' changes."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ def plan_in(
     is_undo: bool = False,
     caller: Identity | None = None,
 ) -> Plan:
-    """What must change in the catalog so that the ``desired`` resources exist; see ``plan``.
+    """Plans the changes that bring the catalog to the ``desired`` state; see ``plan``.
 
-    It also warns of changes that look as if they came from an old copy of the project, unless they
-    are to bring back an earlier state.
+    Also warns about changes that seem to come from a stale copy of the project, unless ``is_undo``
+    is set.
     """
     planned = plan(
         catalog.list(),
@@ -50,7 +50,7 @@ def plan_in(
 
 
 def _refuse_unknown_versions(gallery: Gallery, planned: Plan) -> None:
-    """Raises DefinitionError for a new or changed deployment of a number that no version has.
+    """Raises DefinitionError if a new or changed deployment pins a nonexistent version.
 
     The first version of a model may be deployed before it is trained.
     """
@@ -69,17 +69,17 @@ def _refuse_unknown_versions(gallery: Gallery, planned: Plan) -> None:
             raise DefinitionError(
                 f"{resource.address} names version {spec.reference} of {spec.family}, which does "
                 "not exist",
-                f"The latest one is {latest}. List all: tondo models list {spec.family}",
+                f"The latest version is {latest}. List all: tondo models list {spec.family}",
             ) from None
 
 
 def refuse_overtaken(catalog: Catalog, planned: Plan, position: int) -> None:
-    """Raises Conflict if others changed what the plan changes, after the event at ``position``."""
+    """Raises Conflict if a resource in the plan was modified after the event at ``position``."""
     lines = [line for write in planned.writes for line in _overtaken(catalog, write, position)]
     if lines:
         raise Conflict(
             "\n  ".join(["others changed the same resources since this was planned:", *lines]),
-            "Bring your files up to date, and look at the plan again. Nothing was changed.",
+            "Update your files and review the plan again. Nothing was changed.",
         )
 
 
@@ -88,11 +88,13 @@ def _overtaken(catalog: Catalog, write: Put | Delete, position: int) -> Iterator
     events = [e for e in catalog.events(kind, name, after=position) if e.action in CHANGES]
     first = next((e for e in events if e.was is not None or e.action == CREATE), None)
     stored = catalog.find(kind, name)
-    now = None if stored is None else stored.resource
-    if first is None or (now and isinstance(write, Put) and is_same_elsewhere(now, write.resource)):
+    current = None if stored is None else stored.resource
+    if first is None or (
+        current and isinstance(write, Put) and is_same_elsewhere(current, write.resource)
+    ):
         return
     fields = [
-        each.data() for each in differences(first.was, now) if each.field != "metadata.origin"
+        each.data() for each in differences(first.was, current) if each.field != "metadata.origin"
     ]
     if fields:
         yield f"{kind}/{name}: {_text(events[-1])}"
@@ -108,19 +110,19 @@ def _signs_of_age(catalog: Catalog, planned: Plan, desired: Sequence[Resource]) 
             continue
         events = [e for e in catalog.events(kind, name) if e.action in CHANGES]
         if isinstance(write, Put):
-            back = [e for e in events if e.was and is_same_elsewhere(e.was, write.resource)]
-            if back:
-                yield f"{kind}/{name} goes back to what it was before {_text(back[-1])}"
+            reverted = [e for e in events if e.was and is_same_elsewhere(e.was, write.resource)]
+            if reverted:
+                yield f"{kind}/{name} reverts to its state before {_text(reverted[-1])}"
         elif stored is not None and stored.resource.origin:
             resource = stored.resource
             if not Path(resource.origin).is_relative_to(folders[resource.project]):
-                place = f"{resource.origin}, which is not in this copy of the project"
-                yield f"{kind}/{name} is deleted, but {_text(events[-1])} from {place}"
+                location = f"{resource.origin}, which is not in this copy of the project"
+                yield f"{kind}/{name} is deleted, but {_text(events[-1])} from {location}"
 
 
 def _text(event: Event) -> str:
-    then = written(event.at)[:19].replace("T", " ")
-    return f"{event.actor or 'someone'} {event.action}d it on {then}Z"
+    timestamp = written(event.at)[:19].replace("T", " ")
+    return f"{event.actor or 'someone'} {event.action}d it on {timestamp}Z"
 
 
 def _address(write: Put | Delete) -> tuple[str, str]:

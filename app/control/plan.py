@@ -1,4 +1,4 @@
-"""What apply would change: a pure comparison of the current and the desired resources."""
+"""Plans an apply by comparing the current and desired resources, without side effects."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tondo.features.definitions.library import Library
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """The change of one resource, with its consequences for others."""
+    """A change to one resource, with its consequences for other resources."""
 
     action: str
     kind: str
@@ -47,7 +47,7 @@ class Change:
     consequences: tuple[str, ...] = ()
 
     def data(self) -> ResourceChange:
-        """As JSON-able data."""
+        """Returns the change as a JSON-serializable dict."""
         return {
             "action": self.action,
             "kind": self.kind,
@@ -75,7 +75,7 @@ class Plan:
         return not self.writes
 
     def data(self) -> ChangeSet:
-        """As JSON-able data."""
+        """Returns the plan as a JSON-serializable dict, with counts per action."""
         counts = dict.fromkeys((CREATE, MEANING, TEXT, DELETE, UNCHANGED), 0)
         for change in self.changes:
             counts[change.action] += 1
@@ -92,7 +92,7 @@ def plan(
     replaced: Sequence[Resource] = (),
     caller: Identity | None = None,
 ) -> Plan:
-    """What must change so that the ``desired`` resources exist.
+    """Computes the changes needed to get from the ``current`` to the ``desired`` resources.
 
     Resources that a project in ``whole_projects`` no longer has are deleted. ``sizes`` are those of
     the lake's tables, to show how much must be recomputed. ``replaced`` are earlier definitions,
@@ -111,8 +111,8 @@ def plan(
         and stored.resource.project in whole_projects
     }
     replaced_or_gone = new.keys() | deleted.keys()
-    kept = (s.resource for address, s in before.items() if address not in replaced_or_gone)
-    after = [*kept, *new.values()]
+    untouched = (s.resource for address, s in before.items() if address not in replaced_or_gone)
+    after = [*untouched, *new.values()]
     ended = {stored.resource.address for stored in current if _stays_ended(stored, new)}
     live = [resource for resource in after if resource.address not in ended]
     former = [stored.resource for stored in current]
@@ -127,8 +127,8 @@ def plan(
     changes, writes = [], list[Put | Delete]()
     for address, resource in new.items():
         stored = before.get(address)
-        former_form = stored.resource if stored else None
-        change = _change(former_form, resource, consequences, units.corrects(address))
+        previous = stored.resource if stored else None
+        change = _change(previous, resource, consequences, units.corrects(address))
         changes.append(change)
         if change.action != UNCHANGED:
             writes.append(Put(resource, stored.version if stored else 0))
@@ -138,10 +138,10 @@ def plan(
         writes.append(Delete(resource.kind, resource.name, stored.version))
     visible = [r for r in after if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)]
     written = [write.resource for write in writes if isinstance(write, Put)]
-    filled = {table for table, size in (sizes or {}).items() if size.rows}
+    nonempty_tables = {table for table, size in (sizes or {}).items() if size.rows}
     warnings = (
-        *successor_warnings(former, after, filled),
-        *retention_warnings(former, after, filled),
+        *successor_warnings(former, after, nonempty_tables),
+        *retention_warnings(former, after, nonempty_tables),
         *consequences.warnings(new),
         *unstaged(after, new),
         *_unserved(after, new, hidden),
@@ -187,17 +187,17 @@ def _check_as_caller(
 def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -> list[Resource]:
     """The resources that are not hidden, and everything that they need."""
     by_address = {each.address: each for each in resources}
-    kept = by_address.keys() - hidden
-    visible = [by_address[address] for address in kept]
+    included = by_address.keys() - hidden
+    visible = [by_address[address] for address in included]
     deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden)
     callers = [each for each in visible if each.kind in ("Chain", "Deployment")]
-    kept |= {each.address for each in deployments if dependents_of(each, callers)}
-    waiting = list(kept)
+    included |= {each.address for each in deployments if dependents_of(each, callers)}
+    waiting = list(included)
     while waiting:
-        needed = (needs_of(by_address[waiting.pop()]) & by_address.keys()) - kept
-        kept |= needed
+        needed = (needs_of(by_address[waiting.pop()]) & by_address.keys()) - included
+        included |= needed
         waiting += needed
-    return [each for each in resources if each.address in kept]
+    return [each for each in resources if each.address in included]
 
 
 def _unserved(
@@ -214,7 +214,7 @@ def _unserved(
             )
             more = f" and {len(others) - 1:,} more" if others[1:] else ""
             yield (
-                f"{others[0]}{more} will answer no requests: {first} also serves as {model}, and "
+                f"{others[0]}{more} will receive no requests: {first} also serves as {model}, and "
                 "comes first by name. Give each deployment its own spec.model, or keep only one."
             )
 
@@ -236,7 +236,7 @@ def _shared_storage(written: Sequence[Resource], resources: Sequence[Resource]) 
 
 
 def _stays_ended(stored: Stored, new: Mapping[str, Resource]) -> bool:
-    """Whether it is an experiment that has ended, and needs nothing any more."""
+    """Whether ``stored`` is a stopped experiment that the plan leaves unchanged."""
     resource = stored.resource
     return has_stopped(stored) and new.get(resource.address, resource).same_meaning(resource)
 
@@ -249,7 +249,7 @@ def _refuse_orphans(
             raise DefinitionError(
                 f"{resource.address} is no longer in its project, "
                 f"but {list_dependents(users, hidden)} needs it",
-                "Keep it, or remove what needs it as well.",
+                "Restore the resource, or remove its dependents too.",
             )
 
 

@@ -1,4 +1,4 @@
-"""The control plane's commands, through which every change to the catalog and Gallery goes.
+"""The control plane's commands, which make every change to the catalog and model registry.
 
 One process runs them: the control actor while the platform is up, else the command line itself.
 Arguments and results are JSON-able data, so that the call is the same in both cases.
@@ -46,13 +46,13 @@ if TYPE_CHECKING:
 
 
 KEY = "Key"
-"""The kind of an API key in the record of changes; the catalog has no such resources."""
+"""The kind used for API keys in the audit log. Keys are not catalog resources."""
 Sizes = Callable[[], Mapping[str, TableSize]]
 
 
 @dataclass(frozen=True)
 class ControlService:
-    """Runs commands by name: those are its other public methods."""
+    """Implements the control plane's commands as public methods, dispatched by ``ask``."""
 
     catalog: Catalog
     gallery: Gallery
@@ -64,7 +64,7 @@ class ControlService:
         handler = None if command.startswith("_") else getattr(ControlService, command, None)
         if handler is None:
             raise BadInput(
-                f"there is no command {command!r}",
+                f"unknown command {command!r}",
                 "Use the version of Tondo that the cluster runs.",
             )
         return handler(self, **arguments)
@@ -72,7 +72,7 @@ class ControlService:
     def plan(
         self, resources: Sequence[Mapping[str, Any]], whole: Sequence[str], is_undo: bool = False
     ) -> ChangeSet:
-        """What applying the resources would change; ``position`` is for ``apply``."""
+        """Previews an apply. Pass the result's ``position`` to ``apply`` as ``planned_at``."""
         position = self.catalog.position()
         return {**self._plan(resources, whole, is_undo).data(), "position": position}
 
@@ -85,7 +85,7 @@ class ControlService:
         reason: str = "",
         is_undo: bool = False,
     ) -> ChangeSet:
-        """Applies the resources, all or none; returns what changed.
+        """Applies the resources atomically and returns the changes.
 
         Raises Conflict if others changed the same resources since the plan with the position
         ``planned_at``.
@@ -99,7 +99,7 @@ class ControlService:
     def definitions(self) -> dict[str, Any]:
         """Every feature definition, current and replaced, as ``resource_from`` reads them.
 
-        ``readers`` lists who reads which meaning of a view; see ``readers_in``.
+        ``readers`` lists the readers of each view version; see ``readers_in``.
         """
         return {
             "resources": [resource_data(s.resource) for s in self.catalog.list(*DEFINITIONS)],
@@ -114,19 +114,19 @@ class ControlService:
     def delete_all(
         self, addresses: Sequence[tuple[str, str]], actor: str = "", reason: str = ""
     ) -> list[ResourceDocument]:
-        """Removes resources, each as kind and name, all or none.
+        """Atomically deletes resources, given as (kind, name) pairs.
 
-        Raises Conflict while others need one of them.
+        Raises Conflict if a remaining resource depends on any of them.
         """
         deleted = [self.catalog.get(*address) for address in addresses]
-        gone = {stored.resource.address for stored in deleted}
+        deleted_addresses = {stored.resource.address for stored in deleted}
         others = [s.resource for s in self.catalog.list() if not has_stopped(s)]
-        left = [resource for resource in others if resource.address not in gone]
+        remaining = [resource for resource in others if resource.address not in deleted_addresses]
         for resource in (stored.resource for stored in deleted):
-            if users := dependents_of(resource, left):
-                what = f"{resource.address} is needed by {', '.join(users)}"
-                raise Conflict(what, "Delete those first.")
-        check_tiers(others, left)  # without its Project, a project has the default tier
+            if users := dependents_of(resource, remaining):
+                message = f"{resource.address} is needed by {', '.join(users)}"
+                raise Conflict(message, "Delete those first.")
+        check_tiers(others, remaining)  # without its Project, a project has the default tier
         deletes = [Delete(s.resource.kind, s.resource.name, s.version) for s in deleted]
         self.catalog.write(deletes, actor, reason)
         return [document_of(stored) for stored in deleted]
@@ -140,7 +140,7 @@ class ControlService:
         return to_data(self.gallery.label(**change))
 
     def prune_versions(self, versions: Sequence[Sequence[Any]], actor: str = "") -> None:
-        """Marks model versions, each as family and number, before their packages are deleted."""
+        """Marks (family, version) pairs as pruned before their packages are deleted."""
         self.gallery.prune([(family, number) for family, number in versions], actor=actor)
 
     def restore_version(self, **version: Any) -> None:
@@ -152,69 +152,71 @@ class ControlService:
         return to_data(self.gallery.move_alias(**move))
 
     def rollout(self, name: str, order: str, reason: str, actor: str = "") -> ResourceDocument:
-        """Gives an order to the rollout of a deployment (``ORDERS``).
+        """Applies a manual command from ``ORDERS`` to a deployment's rollout.
 
-        Raises Conflict if there is no rollout that could follow it.
+        Raises Conflict if no rollout is in a state that allows the command.
         """
         if order not in ORDERS:
             raise BadInput(f"a rollout cannot {order}", did_you_mean(order, ORDERS, "orders"))
-        why = f"by {actor or 'an unknown person'}" + (f": {reason}" if reason else "")
+        attribution = f"by {actor or 'an unknown person'}" + (f": {reason}" if reason else "")
 
-        def ordered(status: Status, now: int) -> Status:
-            return status_of(ORDERS[order](name, progress_of(status), why, now), now, status)
+        def apply_command(status: Status, now: int) -> Status:
+            return status_of(
+                ORDERS[order](name, progress_of(status), attribution, now), now, status
+            )
 
         data = {"order": order, "reason": reason}
-        return document_of(self.catalog.order("Deployment", name, ordered, actor, data))
+        return document_of(self.catalog.order("Deployment", name, apply_command, actor, data))
 
     def undo_rollout(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
-        """Makes the version before the latest one the wanted one again, by its alias or number."""
+        """Rolls a deployment back to its previous version by moving its alias or pinned number."""
         stored = self.catalog.get("Deployment", name)
         progress = progress_of(stored.status)
         spec = DeploymentSpec.model_validate(stored.resource.spec)
-        good = progress.previous if progress.target == progress.serving else progress.serving
-        if good is None or progress.target is None:
+        last_good = progress.previous if progress.target == progress.serving else progress.serving
+        if last_good is None or progress.target is None:
             raise Conflict(f"Deployment/{name} has served no other version", "Nothing was changed.")
-        back: UndoneRollout = {"from": progress.target.version, "to": good.version}
-        ordered = {"order": "undo", "reason": reason}
-        self.catalog.order("Deployment", name, lambda status, _: status, actor, ordered)
+        result: UndoneRollout = {"from": progress.target.version, "to": last_good.version}
+        audit_data = {"order": "undo", "reason": reason}
+        self.catalog.order("Deployment", name, lambda status, _: status, actor, audit_data)
         if isinstance(spec.reference, str):
-            move = (spec.family, spec.reference, good.version, progress.target.version)
+            move = (spec.family, spec.reference, last_good.version, progress.target.version)
             self.gallery.move_alias(*move, actor=actor, reason=reason)
         else:
-            pinned = {**stored.resource.spec, "version": good.version}
+            pinned = {**stored.resource.spec, "version": last_good.version}
             changed = replace(stored.resource, spec=pinned)
             self.catalog.write([Put(changed, stored.version)], actor, reason)
-        return back
+        return result
 
     def end_experiment(
         self, name: str, why: str, data: Mapping[str, Any], actor: str = ""
     ) -> ResourceDocument:
-        """Ends an experiment, with the decision (``data``) on the record."""
+        """Stops an experiment and records the decision (``data``) in the audit log."""
 
-        def ended(status: Status, now: int) -> Status:
+        def stop(status: Status, now: int) -> Status:
             return status_of_course(stopped(course_of(status), why, now), status, now)
 
-        return document_of(self.catalog.order("Experiment", name, ended, actor, data))
+        return document_of(self.catalog.order("Experiment", name, stop, actor, data))
 
     def adapt_experiment(
         self, name: str, shares: Sequence[float], why: str, actor: str = ""
     ) -> ResourceDocument:
-        """Gives the arms of a running experiment other shares, from now on."""
+        """Sets new traffic fractions for a running experiment's arms."""
 
-        def adapted(status: Status, now: int) -> Status:
-            course = course_of(status)
-            if course.phase != RUNNING:
+        def update_shares(status: Status, now: int) -> Status:
+            state = course_of(status)
+            if state.phase != RUNNING:
                 raise Conflict(f"Experiment/{name} is not running", "Nothing was changed.")
-            later = replace(course, adapted=(*course.adapted, (now, tuple(shares))))
-            return status_of_course(later, status, now)
+            updated = replace(state, adapted=(*state.adapted, (now, tuple(shares))))
+            return status_of_course(updated, status, now)
 
         data = {"order": "adapt", "reason": why}
-        return document_of(self.catalog.order("Experiment", name, adapted, actor, data))
+        return document_of(self.catalog.order("Experiment", name, update_shares, actor, data))
 
     def note(
         self, kind: str, name: str, action: str, what: str, actor: str = "", reason: str = ""
     ) -> None:
-        """Puts on record what somebody did to a key, or to the alerts of a resource."""
+        """Records an action on an API key or on a resource's alerts in the audit log."""
         self.catalog.note(kind, name, action, actor, {"order": what, "reason": reason})
 
     def record_run(
@@ -233,22 +235,24 @@ class ControlService:
     def record_check(
         self, name: str, status: Mapping[str, Any], rules: Mapping[str, Sequence[Any]] | None = None
     ) -> ResourceDocument:
-        """Writes what the latest check of a monitor found.
+        """Saves the result of a monitor's latest check.
 
-        ``rules`` has those on the monitor, each with whether it acted, and why.
+        ``rules`` maps each of the monitor's rules to whether it acted and why.
         """
         before, latest = self.catalog.get("Monitor", name), status_from(status)
         dated = tuple(each.since(before.status, latest.detail["at"]) for each in latest.conditions)
         detail = {**before.status.detail, **latest.detail}
-        checked = Status(before.generation, latest.phase, dated, detail)
-        for rule, (acted, why) in (rules or {}).items():
+        new_status = Status(before.generation, latest.phase, dated, detail)
+        for rule, (acted, reason) in (rules or {}).items():
             stored = self.catalog.find("Rule", rule)
             if stored is None:
                 continue  # it was deleted during the check
-            condition = Condition(ACTED if acted else WAITED, True, DRIFT, f"Monitor/{name}: {why}")
+            condition = Condition(
+                ACTED if acted else WAITED, True, DRIFT, f"Monitor/{name}: {reason}"
+            )
             conditions = stored.status.with_conditions(latest.detail["at"], condition)
             self.catalog.set_status("Rule", rule, Status(stored.generation, WATCHING, conditions))
-        return document_of(self.catalog.set_status("Monitor", name, checked))
+        return document_of(self.catalog.set_status("Monitor", name, new_status))
 
     def _plan(
         self, resources: Sequence[Mapping[str, Any]], whole: Sequence[str], is_undo: bool

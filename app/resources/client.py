@@ -19,14 +19,18 @@ else:
     operations = lazy_module("tondo.app.resources.operations")
 
 _PAGE = 10_000
-"""As many rows as an operation returns at most."""
+"""The maximum number of rows that one request returns."""
 
 
 class ResourceMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for applied resources."""
 
     def resources(self, kind: str) -> Listing[ResourceDocument]:
-        """The resources of a kind in their YAML form, with their status."""
+        """Lists the resources of one kind, with their metadata, spec and status.
+
+        Args:
+            kind: The resource kind, such as ``"Deployment"``. Case and plural are ignored.
+        """
         rows: list[ResourceDocument] = []
         while True:
             last = str(rows[-1]["metadata"]["name"]) if rows else ""
@@ -36,11 +40,26 @@ class ResourceMethods(Calls):
                 return Listing(rows)
 
     def resource(self, kind: str, name: str) -> ResourceDetails:
-        """A resource with its status and its history (``events``)."""
+        """Returns a resource with its status and history (``events``).
+
+        Args:
+            kind: The resource kind, such as ``"Deployment"``.
+            name: The resource name.
+
+        Example:
+            phase = store.resource("Deployment", "fraud")["status"]["phase"]
+        """
         return as_result(self._do(operations.show, kind=kind, name=name))
 
     def delete(self, kind: str, name: str) -> None:
-        """Removes a resource from the catalog. Raises NotFound if there is none."""
+        """Deletes a resource from the catalog.
+
+        Raises NotFound if it does not exist, or Conflict if other resources depend on it.
+
+        Args:
+            kind: The resource kind, such as ``"Deployment"``.
+            name: The resource name.
+        """
         deleted = as_result(self._do(operations.delete, kind=kind, name=name))
         for warning in deleted.get("warnings", ()) if has_notes.get() else ():
             note(f"warning: {warning}")

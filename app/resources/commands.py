@@ -42,9 +42,11 @@ def get(
 ) -> None:
     """List the resources of a kind, or get one."""
     with usage():
-        exact = kind_of(kind)
+        canonical_kind = kind_of(kind)
     documents = (
-        here().resources(exact) if name is None else [_document(here().resource(exact, name))]
+        here().resources(canonical_kind)
+        if name is None
+        else [_document(here().resource(canonical_kind, name))]
     )
     if name is not None and output is not Output.table:
         show_one(documents[0], output, str)
@@ -56,9 +58,14 @@ def get(
         "GENERATION": lambda d: d["metadata"]["generation"],
         "FINGERPRINT": lambda d: d["metadata"]["fingerprint"],
         "PHASE": lambda d: d["status"]["phase"] or "-",
-        **_ALSO.get(exact, {}),
+        **_ALSO.get(canonical_kind, {}),
     }
-    show_list(documents, columns, output, none=f"There is no {exact}. Apply one: tondo apply PATH")
+    show_list(
+        documents,
+        columns,
+        output,
+        none=f"No {canonical_kind} resources found. Apply one: tondo apply PATH",
+    )
 
 
 _ALSO: Mapping[str, Columns[Any]] = {
@@ -101,12 +108,12 @@ def wait(
     from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
 
     kind, name = parse_address(address)
-    look = partial(here().resource, kind, name)
+    fetch = partial(here().resource, kind, name)
     if condition.lower() == DELETED:
         rows = here().status if kind == "Deployment" else list
-        wait_until_deleted(look, rows, timeout)
+        wait_until_deleted(fetch, rows, timeout)
     else:
-        wait_for(look, condition, timeout)
+        wait_for(fetch, condition, timeout)
     say(f"{kind}/{name} is {condition}")
 
 
@@ -156,7 +163,7 @@ def _why_text(data: ResourceExplanation) -> str:
 
 def _without_status(kind: str) -> str:
     if kind in ("Deployment", "Monitor", "Rule", "Schedule"):
-        return "no status yet, because only a running platform looks at it: tondo up"
+        return "no status yet, because only a running platform reconciles it. Run: tondo up"
     return "applied"
 
 
@@ -174,5 +181,5 @@ def _details(event: ResourceEvent) -> str:
     if event["action"] == "phase":
         return f"{event['from'] or 'nothing'} -> {event['to']}"
     reason = f": {event['reason']}" if event.get("reason") else ""
-    what = event["order"] if event["action"] == "order" else f"generation {event['generation']}"
-    return f"{what} by {event['actor'] or 'unknown'}{reason}"
+    summary = event["order"] if event["action"] == "order" else f"generation {event['generation']}"
+    return f"{summary} by {event['actor'] or 'unknown'}{reason}"

@@ -44,20 +44,20 @@ def list_resources(
     who: Identity,
     kind: str,
     project: str = "",
-    after: Annotated[str, Field(description="The last name of the page before.")] = "",
+    after: Annotated[str, Field(description="The last resource name on the previous page.")] = "",
     limit: Annotated[int, Field(ge=1, le=10_000)] = 1_000,
 ) -> list[ResourceDocument]:
-    """The resources of a kind that the caller may see, by name."""
+    """Lists the resources of a kind that are visible to the caller, sorted by name."""
     families = families_in(platform)
     with platform.catalog() as catalog:
         stored = catalog.list(kind_of(kind))
     page = []
-    for each in stored:
-        home = home_of(each.resource, families)
-        homes = limited_projects(who, each.resource) or {home}
-        is_visible = any(project in ("", one) and who.may(Role.VIEWER, one) for one in homes)
-        if each.resource.name > after and is_visible:
-            page.append(_shown(platform, who, each))
+    for entry in stored:
+        owner = home_of(entry.resource, families)
+        projects = limited_projects(who, entry.resource) or {owner}
+        is_visible = any(project in ("", name) and who.may(Role.VIEWER, name) for name in projects)
+        if entry.resource.name > after and is_visible:
+            page.append(_shown(platform, who, entry))
             if len(page) == limit:
                 break
     return page
@@ -65,7 +65,7 @@ def list_resources(
 
 @operation("GET", "/resources/{kind}/{name}", Role.VIEWER)
 def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDetails:
-    """A resource with its status and history."""
+    """Returns a resource with its status and history."""
     with platform.catalog() as catalog:
         stored = catalog.get(kind_of(kind), name)
         events = history_of(catalog, stored.resource.kind, name)
@@ -73,30 +73,30 @@ def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDet
 
 
 def _shown(platform: Platform, who: Identity, stored: Stored) -> ResourceDocument:
-    """A resource; a quota says only of projects that the caller may see what they use."""
+    """Builds a resource's document for a caller. Quota usage covers only visible projects."""
     if stored.resource.kind == "Quota":
         quota = with_usage(platform, stored)
         used = visible(quota.status.detail["used"], who, lambda row: row["project"])
         status = replace(quota.status, detail={**quota.status.detail, "used": used})
         return document_of(replace(quota, status=status))
-    shown = document_of(current_state(platform, stored))
-    for condition in shown["status"]["conditions"]:
+    document = document_of(current_state(platform, stored))
+    for condition in document["status"]["conditions"]:
         if condition["hint"]:
             condition["hint"] = hint_for(who, condition["hint"], stored.resource.project)
-    return shown
+    return document
 
 
 @operation("DELETE", "/resources/{kind}/{name}", Role.DEVELOPER)
 def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedResource:
-    """Removes a resource that no other needs."""
+    """Deletes a resource, unless other resources depend on it."""
     with platform.catalog() as catalog:
         resource = catalog.get(kind_of(kind), name).resource
     refuse_without(who, role_for(resource.kind), home_of(resource, families_in(platform)))
     _refuse_hidden_dependents(platform, who, resource)
     warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []
     with control(platform, _WHO) as commands:
-        about = {"kind": resource.kind, "name": name, "actor": whoami()}
-        commands.ask("delete", about)
+        arguments = {"kind": resource.kind, "name": name, "actor": whoami()}
+        commands.ask("delete", arguments)
     return {"deleted": resource.address, "warnings": warnings}
 
 
@@ -124,7 +124,7 @@ def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resou
 
 
 def own_events(who: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
-    """The latest events, back to one from a project that the caller may not see."""
+    """Returns the events after the last event from a project that is hidden from the caller."""
     latest: list[ResourceEvent] = []
     for event in events:
         latest.append(event)

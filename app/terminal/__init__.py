@@ -1,1 +1,1 @@
-"""What all commands share: output formats, progress bars and common options."""
+"""Shared CLI helpers: output formats, progress bars and common options."""

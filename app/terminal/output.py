@@ -1,4 +1,4 @@
-"""What commands print: tables for people, stable JSON and YAML for scripts."""
+"""Prints command output: tables for people, stable JSON and YAML for scripts."""
 
 from __future__ import annotations
 
@@ -66,18 +66,18 @@ def confirm(question: str) -> None:
 
 
 def is_confirmed(question: str) -> bool:
-    """Asks on standard error; whether the answer is yes."""
+    """Prompts on standard error and returns whether the user answered yes."""
     typer.echo(visible(f"{question} [y/N]: "), err=True, nl=False)
     return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 def visible(text: str) -> str:
-    """The text with signs that could control a terminal, or turn text around, written out."""
-    return _CONTROLS.sub(lambda sign: sign[0].encode("unicode_escape").decode(), text)
+    """Escapes terminal control characters and bidirectional overrides in a string."""
+    return _CONTROLS.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
 def all_visible(data: Any) -> Any:
-    """The same for all texts in nested data."""
+    """Escapes control characters in every string value in nested data."""
     if isinstance(data, Mapping):
         return {name: all_visible(value) for name, value in data.items()}
     if isinstance(data, list):
@@ -85,13 +85,13 @@ def all_visible(data: Any) -> Any:
     return visible(data) if isinstance(data, str) else data
 
 
-def counted(number: int, thing: str) -> str:
+def counted(number: int, noun: str) -> str:
     """A count with its noun: ``1 row``, ``2 rows``."""
-    return f"{number:,} {thing}{'' if number == 1 else 's'}"
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def as_yaml(data: Any) -> str:
-    """Data as YAML, keys in their order."""
+    """Formats data as YAML, preserving key order."""
     import yaml
 
     return yaml.safe_dump(plain(data), sort_keys=False, allow_unicode=True).rstrip()
@@ -101,11 +101,11 @@ def as_json(data: Any) -> str:
     """Data as indented JSON."""
     options = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
     text = orjson.dumps(data, option=options, default=str).decode()
-    return _CONTROLS.sub(lambda sign: f"\\u{ord(sign[0]):04x}", text)
+    return _CONTROLS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
 
 def plain(data: Any) -> Any:
-    """The same as lists, dictionaries and values that JSON has."""
+    """Converts data to plain JSON types: lists, dicts and scalars."""
     return orjson.loads(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
 
@@ -128,7 +128,7 @@ def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
 
 
 def aligned(cells: Sequence[Sequence[str]]) -> list[str]:
-    """Lines of columns of equal width, two spaces apart."""
+    """Formats rows as lines with aligned columns, two spaces apart."""
     widths = [max(len(row[i]) for row in cells) for i in range(len(cells[0]))]
     return [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
@@ -151,7 +151,7 @@ def _show_rich(headers: Sequence[str], cells: Sequence[Sequence[str]]) -> None:
 
 
 def cell(value: Any) -> str:
-    """A value as tables show it."""
+    """Formats a value for a table cell."""
     if value is None:
         return "-"
     if isinstance(value, float):

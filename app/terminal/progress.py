@@ -1,4 +1,4 @@
-"""Progress of long work: a bar on a terminal, a line now and then in a log."""
+"""Reports progress as a bar on a terminal, or as occasional lines in a log."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tondo.app.terminal.output import visible
 from tondo.features.system.progress import Advance, no_progress
 
 _QUIET_S, _QUIET_SHARE = 10.0, 0.05
-"""Lines about one step of a log are so far apart: longer, the longer the step has taken."""
+"""The minimum interval between log lines, in seconds and as a fraction of the step's run time."""
 
 
 @contextmanager
 def progress(title: str, *, in_logs: bool = False) -> Iterator[Advance]:
-    """A function to report progress to, drawn on standard error if that is a terminal.
+    """Yields a progress callback that draws a bar if standard error is a terminal.
 
     Otherwise it prints nothing or, with ``in_logs``, a line for each step and a few during long
     ones.
@@ -36,16 +36,18 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[Advance]:
 
         def advance(what: str, done: int, total: int) -> None:
             left = pace(what, done, total)
-            described = visible(f"{title}: {what}")
-            bar.update(task, description=described, completed=done, total=total or None, left=left)
+            description = visible(f"{title}: {what}")
+            bar.update(
+                task, description=description, completed=done, total=total or None, left=left
+            )
 
         yield advance
 
 
 class Pace:
-    """Says how much of a step is done, and how long the rest will take at its speed so far.
+    """Estimates the time remaining in a step from its speed so far.
 
-    The speed is that since the first progress of the step, as workers take a while to start.
+    Speed is measured from the step's first progress report, because workers take a while to start.
     ``clock`` returns seconds.
     """
 
@@ -62,11 +64,11 @@ class Pace:
             self._first, self._since = done, self._clock()
         if not total:
             return ""
-        counted = f"{done:,} of {total:,}"
+        count_text = f"{done:,} of {total:,}"
         if not 0 < self._first < done < total:
-            return counted
-        left = (self._clock() - self._since) / (done - self._first) * (total - done)
-        return f"{counted}, {_in_words(left)} left"
+            return count_text
+        remaining_s = (self._clock() - self._since) / (done - self._first) * (total - done)
+        return f"{count_text}, {_in_words(remaining_s)} left"
 
 
 class Lines:
@@ -74,23 +76,23 @@ class Lines:
 
     def __init__(self, title: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._title, self._clock, self._pace = title, clock, Pace(clock)
-        self._step, self._began, self._said = "", 0.0, 0.0
-        self._news = ("", 0, 0)
+        self._step, self._started_at, self._printed_at = "", 0.0, 0.0
+        self._last_update = ("", 0, 0)
 
     def __call__(self, what: str, done: int, total: int) -> None:
-        """Prints a line if the step is new, or has come further a while after the last line."""
+        """Prints a line for each new step, and rate-limited updates within a step."""
         left, now, step = self._pace(what, done, total), self._clock(), _step_of(what)
-        news = (what, done, total)
+        update = (what, done, total)
         if step != self._step:
-            self._step, self._began = step, now
-        elif news == self._news or now < self._said + self._quiet(now):
+            self._step, self._started_at = step, now
+        elif update == self._last_update or now < self._printed_at + self._quiet(now):
             return
-        self._said, self._news = now, news
+        self._printed_at, self._last_update = now, update
         text = visible(f"{self._title}: {what}{f' ({left})' if left else ''}")
         print(text, file=sys.stderr, flush=True)
 
     def _quiet(self, now: float) -> float:
-        return max(_QUIET_S, _QUIET_SHARE * (now - self._began))
+        return max(_QUIET_S, _QUIET_SHARE * (now - self._started_at))
 
 
 def _step_of(what: str) -> str:

@@ -10,7 +10,7 @@ import typer
 
 
 def repeated_option_warnings(command: Any, arguments: Sequence[str]) -> Iterator[str]:
-    """A warning for each such option in the arguments of a command or command group."""
+    """Yields a warning for each single-value option that is passed more than once."""
     remaining = list(arguments)
     while remaining and remaining[0] in getattr(command, "commands", {}):
         command = command.commands[remaining.pop(0)]

@@ -1,4 +1,4 @@
-"""Options that several commands have in common, such as those for the format of files."""
+"""Options shared by several commands, such as the file format options."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ Command = Callable[..., None]
 
 
 def takes(argument: str, options: Mapping[str, Any]) -> Callable[[Command], Command]:
-    """Adds options to a command, which receives the given ones as a mapping in one argument."""
+    """Returns a decorator that adds options to a command and collects them in ``argument``."""
 
-    def changed(command: Command) -> Command:
+    def decorate(command: Command) -> Command:
         signature = inspect.signature(command, eval_str=True)
         parameters = [part for name, part in signature.parameters.items() if name != argument]
         parameters += [
@@ -35,11 +35,11 @@ def takes(argument: str, options: Mapping[str, Any]) -> Callable[[Command], Comm
         run.__annotations__ = {part.name: part.annotation for part in parameters}
         return run
 
-    return changed
+    return decorate
 
 
 def _written(help: str, metavar: str) -> Any:
-    panel = "How the file is written"
+    panel = "File format"
     return Annotated[str | None, typer.Option(help=help, metavar=metavar, rich_help_panel=panel)]
 
 
@@ -47,12 +47,12 @@ reads_files = takes(
     "written",
     {
         "times": _written(
-            "The zone of times without one, or the unit of numbers: s, ms, us.", "ZONE"
+            "The time zone of naive timestamps, or the unit of numeric ones: s, ms, us.", "ZONE"
         ),
         "dates": _written("How to read 01/02/25: day-first, month-first or year-first.", "ORDER"),
-        "decimal": _written("The decimal sign of numbers: . or ,", "SIGN"),
+        "decimal": _written("The decimal separator: . or ,", "CHAR"),
         "encoding": _written("The encoding of a text file, such as cp1252.", "NAME"),
-        "sheet": _written("The sheet of a workbook.", "NAME"),
+        "sheet": _written("The workbook sheet to read.", "NAME"),
     },
 )
 """Adds the options for the format of files."""

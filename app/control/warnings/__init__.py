@@ -1,1 +1,1 @@
-"""Warnings of a plan about changes that are valid, but probably not intended."""
+"""Plan warnings for changes that are valid but probably unintended."""

@@ -1,4 +1,4 @@
-"""Finds conditions that have the same result whatever the data is."""
+"""Finds conditions that are always true or always false."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _Outcome = tuple[Expr, bool]
 
 
 def dead_conditions(expr: Expr) -> Iterator[str]:
-    """Warnings about the innermost such conditions; each continues a feature's name."""
+    """Yields warnings for the innermost constant conditions, worded to follow a feature name."""
     if not isinstance(expr, Call):
         return
     if inner := [text for arg in expr.args for text in dead_conditions(arg)]:
@@ -61,7 +61,7 @@ def _unreachable_cases(choice: Expr) -> Iterator[str]:
 
 
 def can_hold(outcomes: Iterable[_Outcome]) -> bool:
-    """False if no values give the conditions these results, NaN aside; true if in doubt."""
+    """Whether some non-NaN input can produce all these outcomes. Returns True if unsure."""
     by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
     for call, result in (test for outcome in outcomes for test in _required_tests(*outcome)):
         subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
@@ -72,7 +72,7 @@ def can_hold(outcomes: Iterable[_Outcome]) -> bool:
 
 
 def _required_tests(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
-    """The comparisons whose results follow from that of a condition."""
+    """Yields the comparison results implied by ``expr`` evaluating to ``result``."""
     if not isinstance(expr, Call):
         return
     if expr.op == "not":
@@ -85,7 +85,10 @@ def _required_tests(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
 
 
 def _has_solution(subject: Expr, tests: Sequence[tuple[Call, bool]]) -> bool:
-    """Results only change at the constants, so it is enough to try those and their neighbours."""
+    """Whether some value of ``subject`` satisfies all tests.
+
+    Results only change at the constants, so it is enough to try them and their neighbors.
+    """
     literals = [arg for call, _ in tests for arg in call.args if isinstance(arg, Lit)]
     constants: list[Any] = [each.value for each in literals]
     values: Sequence[Any]

@@ -1,4 +1,4 @@
-"""Warnings of a plan about features that are valid, but rarely mean what they seem to say."""
+"""Plan warnings for feature definitions that are valid but probably mistaken."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ def _counted_flags(view: FeatureView) -> Iterator[str]:
 
 
 def _quoted_columns(view: FeatureView) -> Iterator[str]:
-    """In Polars, a string in then() or otherwise() names a column; here it is a constant."""
+    """Warns about column names in then() or otherwise(), which are literals, unlike in Polars."""
     columns = view.source.schema or {}
     for name, feature in view.aggregations.items():
         nodes = (node for expr in feature.expressions() for node in walk(expr))
         choices = (node for node in nodes if isinstance(node, Call) and node.op == "if")
         values = (arg.value for each in choices for arg in each.args[1:] if isinstance(arg, Lit))
         for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
-            yield f"{name} chooses the constant text {text!r}. For the column, write col({text!r})."
+            yield f"{name} returns the literal {text!r}. For the column, write col({text!r})."
 
 
 def _option_problems(definition: object) -> Iterator[str]:
@@ -97,10 +97,10 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
 
 
 def feature_problems(feature: Feature) -> Iterator[str]:
-    """The warnings about a feature or other expression; each continues its name."""
+    """Yields warnings about a feature or expression, worded to follow its name."""
     if _is_python_test(feature):
         yield (
-            "is computed from a constant. Python decides `is None` and `isinstance` itself, "
+            "is computed from a constant. Python evaluates `is None` and `isinstance` itself, "
             "without the data: write is_null() or is_not_null()."
         )
     if isinstance(feature, Aggregation):
@@ -122,7 +122,7 @@ def feature_problems(feature: Feature) -> Iterator[str]:
 
 
 def _is_python_test(feature: Feature) -> bool:
-    """Whether its value is False, True or 0, as ``col("x") is None`` gives."""
+    """Whether a feature is a constant that Python computed, as from ``col("x") is None``."""
     value = feature.of if isinstance(feature, Aggregation) else feature
     while isinstance(value, Call) and value.op == "cast":
         value = value.args[0]
@@ -138,7 +138,7 @@ def _is_python_test(feature: Feature) -> bool:
 def _node_problems(node: Expr) -> Iterator[str]:
     if isinstance(node, Lit) and isinstance(node.value, str) and _FORMATTED.search(node.value):
         yield (
-            f"has the constant text {node.value!r}: str() and f-strings do not read a column. "
+            f"contains the literal {node.value!r}: str() and f-strings do not read a column. "
             "Write col('a') + '_' + col('b').cast(str)."
         )
     if not isinstance(node, Call):

@@ -1,4 +1,4 @@
-"""Says what happens to a table's rows when its sources are renamed, added or deleted."""
+"""Warns about effects on a table's rows when its sources are renamed, added or deleted."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from tondo.features.durations import FOREVER, duration
 def successor_warnings(
     before: Sequence[Resource], after: Sequence[Resource], filled_tables: Collection[str]
 ) -> Iterator[str]:
-    """Warnings for sources that take the place of another, and read its stored rows differently."""
+    """Warns when a replacement source interprets the stored rows differently."""
     old, new = _sources(before), _sources(after)
     pairs = {
-        (gone, added)
-        for gone in old.keys() - new.keys()
+        (removed, added)
+        for removed in old.keys() - new.keys()
         for added in new.keys() - old.keys()
-        if old[gone].table == new[added].table
+        if old[removed].table == new[added].table
     }
-    for first, second in sorted(pairs | {*_moves(before, after)}):
-        source, successor = old.get(first), new.get(second)
+    for old_name, new_name in sorted(pairs | {*_moves(before, after)}):
+        source, successor = old.get(old_name), new.get(new_name)
         if source and successor and (source.at or source.table in filled_tables):
             for note in reinterpretations(source, successor):
                 if "keep=" not in note:  # that depends on all sources of the table
-                    yield f"Source/{second} takes the place of {first}, and {note}."
+                    yield f"Source/{new_name} replaces {old_name}, and {note}."
 
 
 def retention_warnings(
@@ -42,10 +42,10 @@ def retention_warnings(
         if is_shorter and old[name].table == new[name].table:
             tables.discard(new[name].table)  # the plan lists that as a consequence
     for table in sorted(tables.intersection(filled_tables)):
-        if (kept := _retention(table, new.values())) < _retention(table, old.values()):
+        if (retention := _retention(table, new.values())) < _retention(table, old.values()):
             yield (
                 f"The next maintenance deletes the rows of {table} that are older than "
-                f"{duration(kept)}, the longest keep= among its sources after this change."
+                f"{duration(retention)}, the longest keep= among its sources after this change."
             )
 
 
@@ -55,7 +55,7 @@ def _sources(resources: Iterable[Resource]) -> dict[str, Source]:
 
 
 def _moves(before: Sequence[Resource], after: Sequence[Resource]) -> Iterator[tuple[str, str]]:
-    """The old and the new source of each view that gets another."""
+    """Yields the old and new source name for each view that switches sources."""
     views = {each.address: each for each in before if each.kind == "FeatureView"}
     for resource in after:
         if views.get(resource.address, resource).spec != resource.spec:
@@ -67,7 +67,7 @@ def _moves(before: Sequence[Resource], after: Sequence[Resource]) -> Iterator[tu
 
 
 def _retention(table: str, sources: Iterable[Source]) -> int:
-    """How long a table keeps rows: forever without a source, or if they use different times."""
+    """Returns a table's retention: forever if it has no source or their event times differ."""
     readers = [source for source in sources if source.table == table]
     if len({source.event_time for source in readers}) != 1:
         return FOREVER

@@ -1,4 +1,4 @@
-"""Warns when a model version takes the place of one that its gates never compared it with."""
+"""Warns when a model version replaces a version that its gates never compared it with."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tondo.training.gallery import ModelVersion
 
 
 def replacement_warning(version: ModelVersion, replaced: ModelVersion) -> str:
-    """A warning if they predict different labels, or neither was trained against the other."""
+    """Returns a warning if the versions have different targets or were never compared, or ""."""
     if version.version == replaced.version:
         return ""
     if version.target and replaced.target and version.target != replaced.target:

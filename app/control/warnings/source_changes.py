@@ -1,4 +1,4 @@
-"""Says how a change of a source alters the meaning of the rows that its table already has."""
+"""Describes how a change to a source affects the rows already in its table."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def reinterpretations(old: Source, new: Source) -> Iterator[str]:
     if {*old.id_columns} != {*new.id_columns}:
         yield f"event_id= applies to stored rows too: {_duplicates(old, new)}"
     if old.event_time != new.event_time:
-        time = "no time of their own" if new.has_facts else f"the time in {new.event_time}"
+        time = "no event time" if new.has_facts else f"the time in {new.event_time}"
         yield f"event_time= applies to stored rows too: they now have {time}"
     if _availability(old) != _availability(new):
         yield f"available_at= applies to stored rows too: they now count from {_availability(new)}"
@@ -50,7 +50,7 @@ def _duplicates(old: Source, new: Source) -> str:
     before, after = ", ".join(old.id_columns), ", ".join(new.id_columns)
     if not after:
         return f"copies with the same {before} counted once, and now each of them counts"
-    merged = f"of rows with the same {after}, only one now counts"
+    merged = f"rows with the same {after} now count only once"
     if not before:
         return merged
     return f"{merged}, and copies that only share their {before} each count"

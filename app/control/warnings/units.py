@@ -1,4 +1,4 @@
-"""Warnings of a plan about definitions in which units of time seem to be confused."""
+"""Plan warnings for definitions that seem to mix up time units."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ class UnitCheck:
 
 
 def bare_number_warnings(definition: Any) -> Iterator[str]:
-    """Warnings about lengths that were written as numbers, and seem to be in another unit.
+    """Warns about durations written as bare numbers that seem to be in the wrong unit.
 
     Only a newly constructed definition shows this: ``minutes(36)`` is stored as the same number.
     """
@@ -134,7 +134,7 @@ def bare_number_warnings(definition: Any) -> Iterator[str]:
 
 
 def _is_too_short(length: int) -> bool:
-    if length > MINUTE and length % SECOND in (1, SECOND - 1):  # which moves an excluded bound
+    if length > MINUTE and length % SECOND in (1, SECOND - 1):  # ±1 µs shifts an open bound
         return False
     return length > 1 and bool(length % MILLISECOND or lacks_unit(int(length)))
 
@@ -169,7 +169,10 @@ def _plain(constants: Sequence[Lit]) -> list[float]:
 
 
 def _looks_like_micros(number: float) -> bool:
-    """Whole seconds in µs; but 1e9 and the like stand for "never", and 1,000 days are common."""
+    """Whether a number looks like a whole number of seconds expressed in µs.
+
+    Excludes large powers of ten, which usually mean "never", and whole days expressed in seconds.
+    """
     if has_lost_its_unit(number):
         return True
     size = abs(number)
@@ -210,7 +213,7 @@ class _Definitions:
         return cls(by_address, views)
 
     def findings(self, definition: Any) -> dict[str, Findings]:
-        """What is doubtful about the units of each feature or rule of a definition."""
+        """Returns the suspected unit errors for each feature or rule in a definition."""
         with suppress(DefinitionError):  # the plan itself reports definitions that are invalid
             if isinstance(definition, _View):
                 return self._units(definition, ()).findings
@@ -221,14 +224,14 @@ class _Definitions:
         return {}
 
     def unit_of(self, ref: str) -> float:
-        """The µs that 1 stands for in ``view:feature``; 0 if it is not known to be a length."""
+        """Returns the unit of ``view:feature`` in µs, or 0 if it is not known to be a duration."""
         with suppress(DefinitionError):
             if (quantity := self.quantities([ref]).get(ref)) and quantity.has_unit:
                 return quantity.unit
         return 0
 
     def converted(self, view: Any) -> Any:
-        """The view as a service computes it."""
+        """Returns the view with its units converted, as a feature service computes it."""
         with suppress(DefinitionError):
             units = self._inputs(view, ())
             features = units.convert_all(view.name, view.features, view.evaluation_order())
@@ -247,7 +250,7 @@ class _Definitions:
         return units
 
     def quantities(self, reads: Collection[str], path: tuple[str, ...] = ()) -> dict[str, Quantity]:
-        """What the features in ``reads`` measure, except those of the views in ``path``."""
+        """Returns the quantity of each feature in ``reads``, skipping views in ``path``."""
         quantities: dict[str, Quantity] = {}
         for read in reads:
             address, _, feature = read.rpartition(":")

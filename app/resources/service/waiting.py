@@ -17,50 +17,49 @@ _POLL_SECONDS = 0.5
 
 
 def wait_for(
-    look: Callable[[], ResourceDocument], condition: str, timeout_s: float, *or_these: str
+    fetch: Callable[[], ResourceDocument], condition: str, timeout_s: float, *alternatives: str
 ) -> None:
-    """Returns when the resource is in that phase, or the condition holds, or one of the others.
+    """Waits until a resource reaches the phase or condition ``condition``, or an alternative.
 
-    ``look`` returns the resource as ``tondo get -o json`` shows it. Raises Unavailable with the
-    reason after the time-out.
+    ``fetch`` returns the current resource document. Raises Unavailable with the reason on timeout.
     """
-    limit = time.monotonic() + timeout_s
+    deadline = time.monotonic() + timeout_s
     while True:
-        resource = look()
-        if any(_holds(resource, each) for each in (condition, *or_these)):
+        resource = fetch()
+        if any(_holds(resource, each) for each in (condition, *alternatives)):
             return
-        if time.monotonic() >= limit:
+        if time.monotonic() >= deadline:
             raise _still_waiting(resource, condition, timeout_s)
         time.sleep(_POLL_SECONDS)
 
 
 def wait_until_deleted(
-    look: Callable[[], ResourceDocument],
+    fetch: Callable[[], ResourceDocument],
     rows: Callable[[], Iterable[ProcessStatus]],
     timeout_s: float,
 ) -> None:
-    """Returns when a resource does not exist, and a deployment's model no longer answers.
+    """Waits until a resource is deleted and, for a deployment, its model has stopped serving.
 
-    ``rows`` returns those of ``tondo status`` if it is a deployment, else none. Of one that was
-    deleted before, nobody knows the model; then no model without a deployment may answer. Raises
-    Unavailable after the time-out.
+    ``rows`` returns the ``tondo status`` rows for a deployment, and no rows for other kinds. If the
+    deployment is already gone, its model is unknown, so this waits for all models without a
+    deployment to stop. Raises Unavailable on timeout.
     """
-    limit, model = time.monotonic() + timeout_s, ""
+    deadline, model = time.monotonic() + timeout_s, ""
     while True:
         try:
-            resource = look()
+            resource = fetch()
         except NotFound:
-            left = [row["process"] for row in rows() if is_leaving(row["process"], model)]
-            if not left:
+            remaining = [row["process"] for row in rows() if is_leaving(row["process"], model)]
+            if not remaining:
                 return
-            what = f"{left[0]} still answers after {timeout_s:g} s"
-            error = Unavailable(what, "Run tondo status.")
+            message = f"{remaining[0]} is still serving after {timeout_s:g} s"
+            error = Unavailable(message, "Run tondo status.")
         else:
             address = f"{resource['kind']}/{resource['metadata']['name']}"
             if resource["kind"] == "Deployment":
                 model = resource["spec"].get("model") or resource["spec"]["family"]
             error = Unavailable(f"{address} still exists", f"Run: tondo delete {address}")
-        if time.monotonic() >= limit:
+        if time.monotonic() >= deadline:
             raise error
         time.sleep(_POLL_SECONDS)
 
