@@ -1,4 +1,4 @@
-"""``tondo login`` and ``tondo logout``: single sign-on for people at a terminal."""
+"""``tondo login`` and ``tondo logout``: single sign-on from the command line."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from tondo.app.terminal.output import note, say
 
 
 def login(
-    url: Annotated[str, typer.Argument(metavar="URL", help="The address of the platform.")],
+    url: Annotated[str, typer.Argument(metavar="URL", help="The platform's URL.")],
     no_browser: Annotated[
         bool, typer.Option("--no-browser", help="Sign in on another device, if possible.")
     ] = False,
     port: Annotated[
         int,
-        typer.Option(min=0, max=65535, help="Where the browser's answer arrives; 0: any port."),
+        typer.Option(min=0, max=65535, help="Port for the browser redirect; 0 picks a free port."),
     ] = 0,
 ) -> None:
-    """Sign in to a platform by its single sign-on.
+    """Sign in to a platform with single sign-on.
 
     Opens a browser. On a machine without one, shows a code to enter on another device.
     """
@@ -34,31 +34,31 @@ def login(
     with usage():
         url = address(url)
     if not is_private(url):
-        note(f"Warning: {url} is not https. Others on the network can read what you send there.")
-    who = sign_in(url, note, None if no_browser else _browser(), port)
-    say(f"signed in to {url} as {who}")
+        note(f"Warning: {url} is not https. Others on the network can read your traffic.")
+    user = sign_in(url, note, None if no_browser else _browser(), port)
+    say(f"signed in to {url} as {user}")
 
 
 def logout(
     url: Annotated[
-        str | None, typer.Argument(metavar="URL", help="The platform; all of them by default.")
+        str | None, typer.Argument(metavar="URL", help="The platform's URL. Default: all.")
     ] = None,
 ) -> None:
-    """Sign out of a platform, or of all."""
+    """Sign out of one platform or all platforms."""
     from tondo.app.access.login import sign_out, signed_in
 
     refuse_in_job()
     urls = signed_in() if url is None else [url]
-    for each in urls:
+    for platform_url in urls:
         with usage():
-            sign_out(each)
-        say(f"signed out of {each}")
+            sign_out(platform_url)
+        say(f"signed out of {platform_url}")
     if not urls:
         say("You are not signed in anywhere.")
 
 
 def _browser() -> Callable[[str], object] | None:
-    """Opens pages in a browser, if this machine has one."""
+    """Returns a function that opens a URL, or None if this machine has no browser."""
     try:
         webbrowser.get()
     except webbrowser.Error:

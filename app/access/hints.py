@@ -1,4 +1,4 @@
-"""Adapts hints to the role of their reader, who should not be sent to a command that refuses."""
+"""Adapts hints to the caller's role, so that they never suggest a forbidden command."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ _COMMANDS = {
         "|models (?:compress|import|label|rebuild)"
     ),
 }
-"""The commands that need more than a viewer, the highest role first."""
+"""The commands that require more than the viewer role, highest role first."""
 _PATTERNS = {role: re.compile(rf"\btondo (?:{names})\b") for role, names in _COMMANDS.items()}
 _SENTENCE_END = re.compile(r"(?<=\.) (?=[A-Z`])")
 
 
 def role_needed(text: str) -> Role:
-    """The lowest role that may run all the commands that a text names."""
+    """Returns the lowest role that can run every command mentioned in ``text``."""
     if "TONDO_HOME" in text:
         return Role.OPERATOR
     return next((role for role, names in _PATTERNS.items() if names.search(text)), Role.VIEWER)
 
 
 def can_follow(who: Identity, text: str, project: str = "") -> bool:
-    """Whether a caller may run the commands in a text, in ``project`` or else in any project."""
+    """Checks whether a caller can run the commands in ``text``, in ``project`` (default: any)."""
     role = role_needed(text)
     if role is Role.OPERATOR:
         return who.may(role, EVERYWHERE)
@@ -45,16 +45,16 @@ def can_follow(who: Identity, text: str, project: str = "") -> bool:
 
 
 def hint_for(who: Identity, hint: str, project: str = "") -> str:
-    """The hint, saying whom to ask for what the caller may not do in ``project``.
+    """Rewrites a hint to say who can help if the caller lacks permission in ``project``.
 
-    Steps for operators are left out. Those for other members stay, so that they can be passed on.
+    Steps for operators are omitted. Steps for other members remain, so the caller can forward them.
     """
     if can_follow(who, hint, project):
         return hint
     sentences = _SENTENCE_END.split(hint)
-    kept = [each for each in sentences if role_needed(each) is not Role.OPERATOR]
-    text = " ".join(kept)
+    member_steps = [each for each in sentences if role_needed(each) is not Role.OPERATOR]
+    text = " ".join(member_steps)
     if not can_follow(who, text, project):
         member = "an owner" if role_needed(text) is Role.OWNER else "a developer"
         text = f"Ask {member} of the project to do this. {text}"
-    return text if kept == sentences else f"{ASK_OPERATOR} {text}".strip()
+    return text if member_steps == sentences else f"{ASK_OPERATOR} {text}".strip()

@@ -1,4 +1,4 @@
-"""An OpenID Connect provider: its description of itself, its keys, and checks of its ID tokens."""
+"""OpenID Connect discovery, signing keys and ID token verification."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 SIGNATURES = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
-"""What tokens may be signed with: keys of which only the provider has the secret half."""
+"""The accepted signing algorithms. All are asymmetric, so only the provider can sign."""
 _PAUSE = 10 * SECOND
 _LIFE = 10 * MINUTE
 _LEEWAY_SECONDS = 30
@@ -27,81 +27,81 @@ _LOGIN = "Sign in again: tondo login URL"
 
 
 def discover(issuer: str) -> Mapping[str, Any]:
-    """What the provider says about itself. Raises Unavailable."""
+    """Fetches the provider's discovery document. Raises Unavailable."""
     description = _ask(f"{issuer.rstrip('/')}/.well-known/openid-configuration")
     if description.get("issuer") != issuer:
         raise Unavailable(
-            f"the provider at {issuer} calls itself {description.get('issuer')!r}",
-            "Set sign_on.issuer to exactly that name, if it is the right provider.",
+            f"the provider at {issuer} reports its issuer as {description.get('issuer')!r}",
+            "If this is the right provider, set sign_on.issuer to exactly that value.",
         )
     return description
 
 
 class ProviderKeys:
-    """The public keys of a provider.
+    """A cache of an identity provider's public keys.
 
-    They are read again every ten minutes, and for a key that is not known yet, at most every ten
-    seconds. While the provider does not answer, the keys that are known remain valid.
+    The keys are refreshed every ten minutes. An unknown key id triggers a refresh at most every ten
+    seconds. Cached keys remain valid while the provider is unreachable.
     """
 
     def __init__(self, issuer: str, clock: Clock) -> None:
         self._issuer = issuer
         self._clock = clock
-        self._asking = Lock()
+        self._refresh_lock = Lock()
         self._keys: Mapping[str | None, PyJWK] = {}
-        self._asked_at: int | None = None
+        self._refreshed_at: int | None = None
         self._failure: Unavailable | None = None
 
     def get(self, name: str | None) -> PyJWK | None:
-        """The key with that id, if there is one. Raises Unavailable if that cannot be known."""
+        """Returns the key with this id, or None. Raises Unavailable if the lookup fails."""
         is_known = name in self._keys
-        # Only those who need the answer wait for it.
-        if self._is_due(name) and self._asking.acquire(blocking=not is_known):
+        # Callers whose key is already cached don't wait for another thread's refresh.
+        if self._is_due(name) and self._refresh_lock.acquire(blocking=not is_known):
             try:
                 if self._is_due(name):
                     self._read()
             finally:
-                self._asking.release()
+                self._refresh_lock.release()
         key = self._keys.get(name)
         if key is None and self._failure is not None:
             raise Unavailable(*self._failure.args)
         return key
 
     def _is_due(self, name: str | None) -> bool:
-        if self._asked_at is None:
+        if self._refreshed_at is None:
             return True
         wait = _LIFE if name in self._keys else _PAUSE
-        return not 0 <= self._clock.now() - self._asked_at < wait
+        return not 0 <= self._clock.now() - self._refreshed_at < wait
 
     def _read(self) -> None:
         try:
             self._keys, self._failure = keys_of(self._issuer), None
         except Unavailable as error:
             self._failure = error
-        self._asked_at = self._clock.now()
+        self._refreshed_at = self._clock.now()
 
 
 def keys_of(issuer: str) -> Mapping[str | None, PyJWK]:
-    """The keys that a provider signs with, by their ids. Raises Unavailable."""
-    place = str(discover(issuer).get("jwks_uri"))
+    """Fetches a provider's signing keys, indexed by key id. Raises Unavailable."""
+    url = str(discover(issuer).get("jwks_uri"))
     try:
         keys = [
             key
-            for key in PyJWKSet.from_dict(dict(_ask(place))).keys
+            for key in PyJWKSet.from_dict(dict(_ask(url))).keys
             if key.algorithm_name in SIGNATURES and key.public_key_use in ("sig", None)
         ]
     except PyJWTError as error:
-        raise Unavailable(f"{place} has no keys to check tokens with: {error}", _HINT) from None
-    # A provider with one key may leave its id out.
+        raise Unavailable(f"{url} has no usable signing keys: {error}", _HINT) from None
+    # A provider with one key may omit the key id.
     return {key.key_id: key for key in keys} | ({None: keys[0]} if len(keys) == 1 else {})
 
 
 def _ask(url: str) -> Mapping[str, Any]:
     if not is_private(url):
-        raise Unavailable(f"the provider's address {url} is not https", _HINT)
+        raise Unavailable(f"the provider URL {url} is not https", _HINT)
     status, body = ask(url, _HINT)
     if status != 200:
-        raise Unavailable(f"{url} answers with HTTP {status}", _HINT)
+        raise Unavailable(f"{url} returned HTTP {status}", _HINT)
     return body
 
 
@@ -109,9 +109,9 @@ _HINT = "Check sign_on.issuer, and that the provider can be reached from here."
 
 
 class TokenCheck:
-    """Reads tokens of one provider that are meant for any of some audiences.
+    """Verifies tokens that one provider issued for any of the given audiences.
 
-    Signatures are checked once, as long as the provider still has the key.
+    A verified signature is cached for as long as the provider publishes the key.
     """
 
     def __init__(self, issuer: str, audiences: Sequence[str], clock: Clock) -> None:
@@ -119,15 +119,18 @@ class TokenCheck:
         self._audiences = list(audiences)
         self._clock = clock
         self._keys = ProviderKeys(issuer, clock)
-        self._signed = lru_cache(_REMEMBERED)(self._read)
+        self._decode_cached = lru_cache(_REMEMBERED)(self._read)
 
     def claims(self, token: str) -> Mapping[str, Any]:
-        """What a valid token says. Raises Unauthorized, and Unavailable without the keys."""
+        """Verifies a token and returns its claims.
+
+        Raises Unauthorized if it is invalid, and Unavailable if the keys cannot be fetched.
+        """
         name = _key_name(token)
         key = self._keys.get(name)
         if key is None:
-            raise Unauthorized(f"the provider has no key {name!r}, which signed the token", _LOGIN)
-        claims = self._signed(token, key)
+            raise Unauthorized(f"the token was signed with unknown key {name!r}", _LOGIN)
+        claims = self._decode_cached(token, key)
         self._check_times(claims)
         return claims
 
@@ -154,7 +157,7 @@ class TokenCheck:
         start, end = claims.get("nbf", now), claims["exp"]
         if not (isinstance(start, int | float) and isinstance(end, int | float)):
             raise Unauthorized("the token's validity period is not numeric", _LOGIN)
-        # Written so that a NaN is refused.
+        # The comparisons are negated so that NaN is rejected.
         if not now < end + _LEEWAY_SECONDS:
             raise Unauthorized("the token has expired", _LOGIN)
         if not now >= start - _LEEWAY_SECONDS:
@@ -166,7 +169,7 @@ def _key_name(token: str) -> str | None:
         name = jwt.get_unverified_header(token).get("kid")
     except (PyJWTError, ValueError, RecursionError):
         raise Unauthorized(
-            "the token is neither a valid API key nor one of single sign-on",
+            "the token is neither a valid API key nor a single sign-on token",
             "Send an API key, or sign in: tondo login URL",
         ) from None
     return None if name is None else str(name)

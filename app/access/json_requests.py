@@ -1,4 +1,4 @@
-"""Requests to servers that are set up by others, and answer with JSON."""
+"""HTTP requests to external servers that return JSON."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from tondo.app.access.private_urls import is_on_loopback
 from tondo.app.errors import Unavailable
 
 SECONDS = 5.0
-"""How long a server may take to connect, and then to answer."""
+"""The connect timeout and the read timeout."""
 Answer = tuple[int, Mapping[str, Any]]
 
 
 def ask(url: str, hint: str, form: Mapping[str, str] | None = None) -> Answer:
-    """The status and the JSON object that answer a GET, or a POST with a form.
+    """Sends a GET, or a POST if ``form`` is given, and returns the status and JSON body.
 
-    Raises Unavailable with the hint for any other answer.
+    Raises Unavailable with ``hint`` if the request fails or the body is not a JSON object.
     """
     import httpx
 
     try:
-        answer = httpx.request(
+        response = httpx.request(
             "GET" if form is None else "POST",
             url,
             data=form,
@@ -31,17 +31,17 @@ def ask(url: str, hint: str, form: Mapping[str, str] | None = None) -> Answer:
             trust_env=not is_on_loopback(url),  # a proxy cannot reach this machine's own addresses
             verify=authorities(),
         )
-        body = answer.json()
+        body = response.json()
     except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
-        raise Unavailable(f"{url} does not answer: {error}", hint) from None
+        raise Unavailable(f"request to {url} failed: {error}", hint) from None
     if not isinstance(body, dict):
-        raise Unavailable(f"{url} does not answer with a JSON object", hint)
-    return answer.status_code, body
+        raise Unavailable(f"{url} did not return a JSON object", hint)
+    return response.status_code, body
 
 
 @cache
 def authorities() -> SSLContext:
-    """Whose certificates are trusted; reading them takes longer than most requests."""
+    """Returns a cached SSL context, since loading CA certificates is slower than most requests."""
     import httpx
 
     return httpx.create_ssl_context()

@@ -24,16 +24,16 @@ OPERATOR = "operator"
 _NAME = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
 _PREFIX = "tondo_"
 _CONTROL = "control"
-"""What a key for the control API is limited to; no path of other services matches it."""
+"""The pattern stored for control API keys. It matches no path of any other service."""
 
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """A stored key: its name, the digest of its text, and its creation time (UTC µs).
+    """A stored API key: its name, the digest of its secret, and its creation time (UTC µs).
 
-    ``only`` has the patterns that it is limited to (``models/fraud*``); none for everything. With
-    a ``role`` it is for the control API instead, in these ``projects`` or, without any, in all.
-    A key named ``PROJECT/NAME`` belongs to that project, and reaches nothing outside it.
+    ``only`` lists the patterns that restrict the key (``models/fraud*``); empty means unrestricted.
+    A key with a ``role`` is for the control API instead, and applies to ``projects`` (empty means
+    all). A key named ``PROJECT/NAME`` belongs to that project and has no access outside it.
     """
 
     name: str
@@ -46,14 +46,14 @@ class Key:
 
     @property
     def project(self) -> str:
-        """The project whose owners manage this key; "" for a key of the operators."""
+        """The project whose owners manage this key, or "" if operators manage it."""
         return project_of_key(self.name)
 
     @property
     def identity(self) -> Identity:
-        """Who calls the control API with this key; without a role, they have no rights."""
-        is_operators = self.name == OPERATOR and not (self.only or self.role)
-        role = Role.OPERATOR if is_operators else ROLES.get(self.role)
+        """The key's identity in the control API. A key without a role has no permissions."""
+        is_operator_key = self.name == OPERATOR and not (self.only or self.role)
+        role = Role.OPERATOR if is_operator_key else ROLES.get(self.role)
         roles = {} if role is None else dict.fromkeys(self.projects or (EVERYWHERE,), role)
         return Identity(f"{KEY}{self.name}", roles)
 
@@ -66,7 +66,7 @@ class KeyFile:
     clock: Clock
 
     def list(self) -> tuple[Key, ...]:
-        """Every valid key, oldest first. Raises DamagedData if the file cannot be read."""
+        """Returns the unexpired keys, oldest first. Raises DamagedData if the file is corrupt."""
         try:
             entries = json.loads(self.path.read_text())
             lists = ("only", "projects")
@@ -89,45 +89,45 @@ class KeyFile:
         role: str = "",
         projects: Sequence[str] = (),
     ) -> str:
-        """Creates a key and returns its text, which is not stored. Raises BadInput, Conflict.
+        """Creates a key and returns its secret, which is not stored.
 
-        It can be limited to some models, services and sources, and to a length of time (µs). For
-        ``role`` and ``projects`` see ``Key``.
+        ``only`` restricts the key to some models, services and sources, and ``length`` is its
+        lifetime in µs. See ``Key`` for ``role`` and ``projects``. Raises BadInput or Conflict.
         """
         _check(name, only, role, projects)
-        text, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
+        secret, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
         expires_at = None if length is None else now + length
         allowed = stored_patterns(name, only) or ((_CONTROL,) if role else ())
-        key = Key(name, _digest(text), now, allowed, expires_at, role, tuple(projects))
+        key = Key(name, _digest(secret), now, allowed, expires_at, role, tuple(projects))
         with locked(self.path.with_suffix(".lock")):
             keys = self.list()
             if any(each.name == name for each in keys):
                 raise Conflict(
-                    f"there is already a key {name!r}",
+                    f"key {name!r} already exists",
                     f"Choose another name, or run `tondo keys revoke {name}` first.",
                 )
             self._write((*keys, key))
-        return text
+        return secret
 
     def revoke(self, name: str) -> None:
         """Removes a key; replicas reject it within a second. Raises NotFound."""
         with locked(self.path.with_suffix(".lock")):
             keys = self.list()
-            left = tuple(key for key in keys if key.name != name)
-            if len(left) == len(keys):
+            remaining = tuple(key for key in keys if key.name != name)
+            if len(remaining) == len(keys):
                 project = project_of_key(name)  # its owners must not learn of other keys
                 names = [key.name for key in keys if project in ("", key.project)]
-                raise NotFound(f"there is no key {name!r}", did_you_mean(name, names, "keys"))
-            self._write(left)
+                raise NotFound(f"key {name!r} not found", did_you_mean(name, names, "keys"))
+            self._write(remaining)
 
-    def find(self, text: str) -> Key | None:
-        """The valid key with this text."""
-        digest = _digest(text)
+    def find(self, secret: str) -> Key | None:
+        """Returns the unexpired key with this secret, or None."""
+        digest = _digest(secret)
         return next((key for key in self.list() if key.sha256 == digest), None)
 
-    def knows(self, text: str) -> bool:
-        """Whether the text is a valid key for everything."""
-        key = self.find(text)
+    def knows(self, secret: str) -> bool:
+        """Checks whether a secret belongs to a key with no restrictions and no expiry."""
+        key = self.find(secret)
         return key is not None and not (key.only or key.expires_at is not None)
 
     def _write(self, keys: tuple[Key, ...]) -> None:
@@ -146,7 +146,7 @@ def ensure_operator_key(keys: KeyFile, path: Path) -> bool:
 
 @contextmanager
 def locked(file: Path) -> Iterator[None]:
-    """Held by one process at a time; the file's folder is for its owner only."""
+    """Holds an inter-process lock on ``file``, creating its folder with mode 0700 if needed."""
     file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     with file.open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -167,25 +167,29 @@ def _check(name: str, only: Sequence[str], role: str, projects: Sequence[str]) -
             f"{name!r} is not a valid key name", "Use lower-case letters, digits, _ . and -."
         )
     for pattern in only:
-        kind, _, what = pattern.partition("/")
-        if kind not in KINDS or not what:
+        kind, _, name_pattern = pattern.partition("/")
+        if kind not in KINDS or not name_pattern:
             raise BadInput(
                 f"a key cannot be limited to {pattern!r}",
-                f"Write {', '.join(f'{each}/NAME' for each in KINDS)}.",
+                f"Use one of {', '.join(f'{each}/NAME' for each in KINDS)}.",
             )
     if role and role not in ROLES:
-        raise BadInput(f"there is no role {role!r}", did_you_mean(role, ROLES, "roles"))
+        raise BadInput(f"unknown role {role!r}", did_you_mean(role, ROLES, "roles"))
     if projects and role == "operator":
-        raise BadInput("operators act in all projects", "Leave out --project, or choose owner.")
+        raise BadInput(
+            "the operator role applies to all projects", "Remove --project, or use --role owner."
+        )
     if projects and not role:
-        raise BadInput("a key for projects needs a role", f"Choose one of {', '.join(ROLES)}.")
+        raise BadInput(
+            "a key limited to projects needs a role", f"Choose one of {', '.join(ROLES)}."
+        )
     project = project_of_key(name)
     if project and (list(projects) != [project] if role else not only):
         raise BadInput(
             f"the key {name} must be limited to project {project}",
-            f"Give it --only, or --role with --project {project}.",
+            f"Pass --only, or --role with --project {project}.",
         )
 
 
-def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()
+def _digest(secret: str) -> str:
+    return hashlib.sha256(secret.encode()).hexdigest()

@@ -1,4 +1,4 @@
-"""Which addresses a secret may be sent to."""
+"""Checks whether a URL is safe to send secrets to."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ LOOPBACK = frozenset({"127.0.0.1", "localhost", "::1"})
 
 
 def is_private(url: str) -> bool:
-    """Whether nobody on the way can read or change what is sent there."""
+    """Checks whether a URL uses HTTPS, or HTTP on a loopback address."""
     scheme, host = _scheme_and_host(url)
     return bool(host) and (scheme == "https" or (scheme == "http" and host in LOOPBACK))
 
 
 def is_on_loopback(url: str) -> bool:
-    """Whether the address is one of this machine's own."""
+    """Checks whether a URL's host is a loopback address."""
     return _scheme_and_host(url)[1] in LOOPBACK
 
 

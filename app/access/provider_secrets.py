@@ -1,6 +1,6 @@
-"""Keeps the secrets of providers out of the environment that trainings and other jobs inherit.
+"""Keeps LLM provider secrets out of the environment that jobs inherit.
 
-Only the replicas of the GenAI Gateway get them, from a private file, which no backup has.
+Only GenAI Gateway replicas load the secrets, from a private file that is excluded from backups.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ _REFERENCE = re.compile(r"\benv:(\w+)", re.ASCII)
 
 
 def put_aside(config: Path, file: Path, environment: Mapping[str, str]) -> frozenset[str]:
-    """Keeps the variables that the gateway's configuration names as secrets. Returns them."""
-    named = frozenset(_REFERENCE.findall(config.read_text()) if config.exists() else ())
-    secrets = {name: environment[name] for name in named if name in environment}
+    """Saves the secret variables that the gateway config references, and returns their names."""
+    names = frozenset(_REFERENCE.findall(config.read_text()) if config.exists() else ())
+    secrets = {name: environment[name] for name in names if name in environment}
     if secrets:
         write_private(file, json.dumps({**_read(file), **secrets}))
-    return named
+    return names
 
 
 def bring_back(file: Path) -> None:
-    """Gives them to this process."""
+    """Loads the saved secrets into this process's environment, without overriding variables."""
     for name, value in _read(file).items():
         os.environ.setdefault(name, value)
 

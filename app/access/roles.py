@@ -1,4 +1,4 @@
-"""Who makes a call, and which role they have in each project."""
+"""Caller identities and their roles in each project."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 EVERYWHERE = "*"
-"""Stands for all projects, those to come included."""
+"""The wildcard for all projects, including future ones."""
 PROJECT_HEADER = "tondo-project"
-"""The header of requests to the control API with the project that the caller works in."""
+"""The control API request header that carries the caller's current project."""
 KEY = "key:"
-"""How the name of an identity begins that is an API key."""
+"""The name prefix of API key identities."""
 
 
 class Role(IntEnum):
-    """What a caller may do; each role includes those before it."""
+    """A permission level. Each role includes all lower roles."""
 
     VIEWER = 1
     DEVELOPER = 2
@@ -25,7 +25,7 @@ class Role(IntEnum):
 
     @property
     def word(self) -> str:
-        """As people write it."""
+        """The role's lower-case name, as used in options and messages."""
         return self.name.lower()
 
 
@@ -36,7 +36,7 @@ ROLES: Mapping[str, Role] = {role.word: role for role in Role}
 class Identity:
     """A person or service key, with a role for each project or ``EVERYWHERE``.
 
-    ``project`` is the one that they work in, whose names come first.
+    ``project`` is the caller's current project, where names are resolved first.
     """
 
     name: str
@@ -44,18 +44,18 @@ class Identity:
     project: str = ""
 
     def may(self, role: Role, project: str) -> bool:
-        """Whether the role in a project is this one or a higher one."""
+        """Checks whether the caller has at least ``role`` in ``project``."""
         return max(self.roles.get(project, 0), self.roles.get(EVERYWHERE, 0)) >= role
 
     def role_in(self, project: str) -> Role | None:
-        """The highest role in a project, or None without access to it."""
+        """Returns the caller's highest role in a project, or None without access."""
         roles = (self.roles[each] for each in (project, EVERYWHERE) if each in self.roles)
         return max(roles, default=None)
 
     def may_somewhere(self, role: Role) -> bool:
-        """Whether any project has been given this role or a higher one."""
+        """Checks whether the caller has at least ``role`` in any project."""
         return any(other >= role for other in self.roles.values())
 
 
 caller: ContextVar[Identity | None] = ContextVar("tondo_caller", default=None)
-"""Whose call this is, in a process that works for others."""
+"""The identity of the current caller, in a process that acts on behalf of users."""

@@ -1,4 +1,4 @@
-"""Ed25519 signatures, by which installations recognise what others give them."""
+"""Ed25519 signatures for verifying exports from other installations."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ _KEY = re.compile(r"ed25519:[0-9a-f]{64}")
 
 @dataclass(frozen=True, slots=True)
 class Signature:
-    """The signature of some bytes, in hex digits, and the public ``key`` that verifies it."""
+    """A hex-encoded signature and the public ``key`` that verifies it."""
 
     key: str
     value: str
 
     def fits(self, content: bytes) -> bool:
-        """Whether the owner of the key signed these bytes."""
+        """Checks whether the signature is valid for ``content``."""
         try:
             public = Ed25519PublicKey.from_public_bytes(bytes.fromhex(read_key(self.key)[8:]))
             public.verify(bytes.fromhex(self.value), content)
@@ -33,22 +33,22 @@ class Signature:
 
 
 def sign(path: Path, content: bytes) -> Signature:
-    """Signs bytes with the private key at ``path``, which is made on first use (mode 0600)."""
+    """Signs bytes with the private key at ``path``, created on first use (mode 0600)."""
     private = _private_key(path)
     return Signature(_public(private), private.sign(content).hex())
 
 
 def own_key(path: Path) -> str:
-    """The public key that belongs to the private one, empty if nothing was signed yet."""
+    """Returns this installation's public key, or "" if nothing has been signed yet."""
     return _public(_private_key(path)) if path.exists() else ""
 
 
 def read_key(text: str) -> str:
-    """A public key as it is shown. Raises BadInput for any other text."""
+    """Validates and returns a public key string. Raises BadInput if it is malformed."""
     if not _KEY.fullmatch(text):
         raise BadInput(
-            f"{text!r} is not the key of an installation",
-            "It is shown there by tondo models export: ed25519: and 64 hex digits.",
+            f"{text!r} is not a valid installation key",
+            "Use the key that tondo models export prints: ed25519: followed by 64 hex digits.",
         )
     return text
 

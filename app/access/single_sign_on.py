@@ -1,4 +1,4 @@
-"""Single sign-on: who sent a token of the configured OpenID Connect provider."""
+"""Authenticates users with tokens from the configured OpenID Connect provider."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from tondo.serving.errors import Unauthorized
 
 _LONGEST = 256
 _UNLISTED_HINT = (
-    "Have it send only the groups that are assigned to this application (Entra sends at most 200), "
-    "or add the user to the project by name."
+    "Configure the provider to send only the groups that are assigned to this application "
+    "(Entra sends at most 200), or add the user to the project by name."
 )
 
 
@@ -37,7 +37,7 @@ class SignOnSettings(Protocol):
 class Person:
     """A signed-in user, with the groups that the provider lists for them.
 
-    ``has_unlisted_groups`` means that the provider left their groups out of the token.
+    ``has_unlisted_groups`` means that the provider omitted their groups from the token.
     """
 
     name: str
@@ -55,10 +55,10 @@ class SingleSignOn:
         self._tokens = TokenCheck(settings.issuer, audiences, clock)
 
     def person(self, token: str) -> Person:
-        """Whose token it is.
+        """Verifies a token and returns its user.
 
-        Raises Unauthorized if it is not valid, and Unavailable while no key of the provider is
-        known and it does not answer.
+        Raises Unauthorized if the token is invalid, and Unavailable if the signing key is not
+        cached and the provider is unreachable.
         """
         claims = self._tokens.claims(token)
         return Person(self._name(claims), self._groups(claims), self._omits_groups(claims))
@@ -69,7 +69,7 @@ class SingleSignOn:
         if claim == "email" and not is_verified:
             raise Unauthorized(
                 "the provider has not verified the e-mail address in the token",
-                "Verify it there, or set sign_on.name_claim to another claim.",
+                "Verify the address with the provider, or set sign_on.name_claim to another claim.",
             )
         if not _is_name(claims.get(claim)):
             raise Unauthorized(
@@ -85,14 +85,14 @@ class SingleSignOn:
         if not (isinstance(groups, list) and all(map(_is_name, groups))):
             raise Unauthorized(
                 f"the claim {claim!r} in the token is not a list of groups",
-                "Set sign_on.groups_claim to the one that is.",
+                "Set sign_on.groups_claim to the claim that lists the user's groups.",
             )
         return tuple(groups)
 
     def _omits_groups(self, claims: Mapping[str, Any]) -> bool:
-        """Whether the token only refers to the groups, as Entra's do for users with too many."""
-        claim, elsewhere = self._settings.groups_claim, claims.get("_claim_names")
-        is_distributed = isinstance(elsewhere, Mapping) and claim in elsewhere
+        """Checks whether the token omits the groups, as Entra does for users in too many."""
+        claim, distributed_claims = self._settings.groups_claim, claims.get("_claim_names")
+        is_distributed = isinstance(distributed_claims, Mapping) and claim in distributed_claims
         is_flagged = claim == "groups" and claims.get("hasgroups") in (True, "true")
         return not claims.get(claim) and (is_distributed or is_flagged)
 
@@ -102,10 +102,10 @@ def report_unlisted_groups(name: str, *, has_roles: bool) -> None:
 
     Such users keep those roles, and a warning is logged once.
     """
-    what = f"the provider left the groups of {name} out of the token, so they grant no roles"
+    message = f"the provider left the groups of {name} out of the token, so they grant no roles"
     if not has_roles:
-        raise Unauthorized(what, _UNLISTED_HINT)
-    _warn_once(f"{what}. {_UNLISTED_HINT}")
+        raise Unauthorized(message, _UNLISTED_HINT)
+    _warn_once(f"{message}. {_UNLISTED_HINT}")
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -114,7 +114,7 @@ def _warn_once(message: str) -> None:
 
 
 def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
-    """What ``tondo login`` needs to know. Raises NotFound without a provider."""
+    """Returns the settings for ``tondo login``. Raises NotFound if no provider is configured."""
     if not settings.issuer:
         raise NotFound(
             "this platform has no single sign-on",
@@ -131,5 +131,5 @@ def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
 
 
 def _is_name(value: Any) -> bool:
-    """Whether it can stand in a list of members and in a line of a log."""
+    """Checks whether a value is safe to use in member lists and log lines."""
     return isinstance(value, str) and 0 < len(value) <= _LONGEST and value.isprintable()

@@ -1,1 +1,1 @@
-"""The control API: what the command line does, over HTTP and with roles."""
+"""The control API: the CLI's operations over HTTP, with role-based access control."""

@@ -18,26 +18,26 @@ routes = Routes("Administration")
 
 @routes.add_public("/sign-on")
 def sign_on(platform: Installed) -> SignOnInfo:
-    """What ``tondo login`` needs to know; open to everybody."""
+    """Returns the single sign-on settings for ``tondo login``. Requires no authentication."""
     return sign_on_info(platform.settings.sign_on)
 
 
 @routes.add("GET", "/me", Role.VIEWER, Scope.CHOSEN)
 def me(who: Caller) -> CallerIdentity:
-    """Who the caller is, with the role in each project; ``*`` stands for all."""
+    """Returns the caller's name and role in each project; ``*`` means all projects."""
     return {"name": who.name, "roles": {project: role.word for project, role in who.roles.items()}}
 
 
 @routes.add("POST", "/tickets", Role.VIEWER, Scope.CHOSEN)
 def ticket(request: Request) -> ConsoleTicket:
-    """A path of the console that opens a session for the caller, once and within a minute."""
+    """Creates a single-use console sign-in link that expires after one minute."""
     sessions: Sessions = request.app.state.sessions
-    made = sessions.ticket(request.headers.get("authorization", ""))
-    return {"path": f"{HOME}/enter?ticket={made}"}
+    ticket_id = sessions.ticket(request.headers.get("authorization", ""))
+    return {"path": f"{HOME}/enter?ticket={ticket_id}"}
 
 
 @routes.add("GET", "/openapi.json", Role.VIEWER, Scope.CHOSEN)
 def openapi(request: Request, who: Caller) -> OpenApiDocument:
-    """This API as an OpenAPI document."""
+    """Returns this API's OpenAPI document."""
     document: OpenApiDocument = request.app.openapi()
     return document

@@ -67,7 +67,7 @@ _MOUNTS = (*((_V1, group) for group in GROUPS), (PREFIX, ray_jobs.routes))
 
 @dataclass(frozen=True, slots=True)
 class OpenPlatform(Platform):
-    """Keeps its catalog open, which decodes a resource only when it has changed."""
+    """A platform that keeps its catalog open, so unchanged resources are decoded only once."""
 
     _open: list[Catalog] = field(default_factory=list, compare=False, repr=False)
 
@@ -85,7 +85,7 @@ class OpenPlatform(Platform):
 
 
 class _ControlApi(FastAPI):
-    """Builds the schemas of results only when they are requested, which keeps its start fast."""
+    """A FastAPI application that builds result schemas lazily, for faster startup."""
 
     def openapi(self) -> dict[str, Any]:
         return self._document
@@ -98,9 +98,9 @@ class _ControlApi(FastAPI):
             for (method, path), result in group.results.items()
         }
         work_results = {
-            (each.method, _V1 + each.path): each.signature.return_annotation
-            for _, each in all_operations()
-            if each.takes_long
+            (operation.method, _V1 + operation.path): operation.signature.return_annotation
+            for _, operation in all_operations()
+            if operation.takes_long
         }
         document = with_result_schemas(super().openapi(), responses, work_results)
         declare_problems(document)
@@ -114,13 +114,13 @@ async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
 
 
 def build_app(platform: Platform) -> FastAPI:
-    """The application for one installation."""
+    """Builds the control API application for an installation."""
     platform = OpenPlatform(platform.settings, platform.clock)
     app = _ControlApi(
         title="Tondo",
         version=version("tondo"),
-        description="The control API: features, models, deployments and who may change them.",
-        openapi_url=None,  # a route with a key has it
+        description="The control API: features, models, deployments and access control.",
+        openapi_url=None,  # served by an authenticated route instead
         docs_url=None,
         redoc_url=None,
         lifespan=_lifespan,
@@ -128,11 +128,11 @@ def build_app(platform: Platform) -> FastAPI:
     app.state.platform = platform
     for prefix, group in _MOUNTS:
         app.include_router(group, prefix=prefix)
-    for kind in (TondoError, RequestValidationError, HTTPException, Exception):
-        app.add_exception_handler(kind, refused)
-    for part in (pages, observation_pages, actions):
-        app.include_router(part.routes, prefix=HOME, include_in_schema=False)
-    labels = {n: about["by"] for group in known_metrics().values() for n, about in group.items()}
+    for error_type in (TondoError, RequestValidationError, HTTPException, Exception):
+        app.add_exception_handler(error_type, refused)
+    for module in (pages, observation_pages, actions):
+        app.include_router(module.routes, prefix=HOME, include_in_schema=False)
+    labels = {n: spec["by"] for group in known_metrics().values() for n, spec in group.items()}
     app.state.metrics = RecentMetrics(labels)
     app.state.callers, app.state.sessions = Callers(platform), Sessions(platform.clock)
     app.state.refusals = Refusals(platform)
@@ -140,7 +140,7 @@ def build_app(platform: Platform) -> FastAPI:
         Entrance,
         callers=app.state.callers,
         sessions=app.state.sessions,
-        refused=refused,
-        is_open=OPEN,
+        error_handler=refused,
+        public_paths=OPEN,
     )
     return app

@@ -1,4 +1,4 @@
-"""Finds out who calls the control API, and their roles."""
+"""Authenticates control API callers and resolves their roles."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from tondo.app.installation.jobs.submitters import AUTOMATIONS, TOKEN_PREFIX, De
 from tondo.serving.errors import Unauthorized
 
 LOCAL = Identity("local", {EVERYWHERE: Role.OPERATOR})
-"""Everybody, if access control is turned off; that is allowed on loopback only."""
+"""The identity of every caller when access control is off, which is allowed only on loopback."""
 _GROUP = "group:"
 _RESERVED = frozenset({"control", "root", "run", "unknown"})
-"""Names with which the platform and its own users are in the audit."""
+"""Actor names that the platform and its system users have in the audit log."""
 _EVERYBODY = "*"
-"""Stands for all who have signed in."""
+"""The wildcard for all signed-in users."""
 
 
 class Callers:
-    """Identifies callers by an API key, a token of single sign-on, or the token of a job."""
+    """Authenticates callers by API key, single sign-on token or job token."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -32,11 +32,11 @@ class Callers:
 
     @property
     def are_not_asked(self) -> bool:
-        """Whether access control is off, so that everybody on this machine may do everything."""
+        """Whether access control is off, which gives every local user full access."""
         return self._platform.settings.http.auth == "off"
 
     def by_key(self, authorization: str) -> Identity | None:
-        """Whose API key this ``Authorization`` header has, or None if it may be a person's token.
+        """Authenticates an API key or job token. Returns None for a possible sign-on token.
 
         Raises Unauthorized.
         """
@@ -53,7 +53,7 @@ class Callers:
         return None if key is None else key.identity
 
     def by_sign_on(self, authorization: str) -> Identity:
-        """Who has signed in with the token in this header, which may ask the provider.
+        """Authenticates a single sign-on token, contacting the provider if necessary.
 
         Raises Unauthorized and Unavailable.
         """
@@ -61,7 +61,7 @@ class Callers:
         person = self._sign_on.person(_token(authorization))
         if set(person.name) & set(":/ ") or person.name in _RESERVED:
             raise Unauthorized(
-                f"{person.name!r} could be taken for a group, a key or the platform itself",
+                f"{person.name!r} could be mistaken for a group, a key or the platform itself",
                 "Set sign_on.name_claim to a claim with e-mail addresses or plain names.",
             )
         groups = tuple(person.groups)
@@ -71,7 +71,7 @@ class Callers:
         return Delegate(person.name, roles, groups=groups)
 
     def by_job(self, token: str) -> Identity:
-        """The submitter of the job with this token, with the roles that they have now.
+        """Returns the submitter of the job with this token, with their current roles.
 
         Schedules and rules are developers of their project. Raises Unauthorized.
         """
@@ -80,8 +80,8 @@ class Callers:
         if name.startswith(KEY):
             keys = {(k.identity.name, k.created_at): k for k in self._platform.keys().list()}
             if (key := keys.get((name, submitter.key_created_at or 0))) is None:
-                what = f"this job acts as {name}, which was revoked or has expired"
-                raise Unauthorized(what, "Submit the job again with a valid key.")
+                message = f"this job acts as {name}, which was revoked or has expired"
+                raise Unauthorized(message, "Submit the job again with a valid key.")
             roles |= key.identity.roles
         elif name.startswith(AUTOMATIONS):
             roles[submitter.project] = Role.DEVELOPER
@@ -102,12 +102,12 @@ class Callers:
 
 
 def roles_of(names: Collection[str], projects: Mapping[str, ProjectSpec]) -> dict[str, Role]:
-    """The highest role that any of the names has in each project."""
-    found = {
+    """Returns the highest role that any of ``names`` has in each project."""
+    project_roles = {
         project: [ROLES[role] for name, role in spec.members.items() if name in names]
         for project, spec in projects.items()
     }
-    return {project: max(roles) for project, roles in found.items() if roles}
+    return {project: max(roles) for project, roles in project_roles.items() if roles}
 
 
 def _token(authorization: str) -> str:

@@ -1,4 +1,4 @@
-"""The entrance of the control API: it identifies callers before it reads their requests."""
+"""ASGI middleware that authenticates control API callers before reading request bodies."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from tondo.serving.refusals import UNKNOWN, Refusal
 from tondo.serving.web.access import refuse_other_names
 
 LARGEST_BODY = 32 * 1024 * 1024
-MOST_HELD = 16 * LARGEST_BODY
+MAX_BUFFERED_BYTES = 16 * LARGEST_BODY
 REFUSED = 1008
-"""The code with which a WebSocket is closed for those who may not use it."""
+"""The WebSocket close code for unauthorized callers."""
 _ASKING = 8
-"""How many threads may wait for the provider of single sign-on."""
+"""The maximum number of threads that can wait for the identity provider."""
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -39,10 +39,10 @@ App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
 class Entrance:
-    """Identifies callers, for the routes and the record of changes, and limits their requests.
+    """Authenticates callers for the routes and the audit log, and limits request sizes.
 
-    ``refused`` makes the answer to an error. ``is_open`` are paths for everybody. ``held`` counts
-    the bytes of the bodies in memory.
+    ``error_handler`` converts an error to a response. ``public_paths`` need no authentication.
+    ``held`` is the total size in bytes of the request bodies in memory.
     """
 
     def __init__(
@@ -50,15 +50,15 @@ class Entrance:
         app: App,
         callers: Callers,
         sessions: Sessions,
-        refused: Callable[[Request, Exception], Response],
-        is_open: frozenset[str],
+        error_handler: Callable[[Request, Exception], Response],
+        public_paths: frozenset[str],
     ) -> None:
         self._app = app
         self._callers = callers
         self._sessions = sessions
-        self._refused = refused
-        self._is_open = is_open
-        self._asking = CapacityLimiter(_ASKING)
+        self._error_handler = error_handler
+        self._public_paths = public_paths
+        self._sign_on_limiter = CapacityLimiter(_ASKING)
         self.held = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -67,17 +67,17 @@ class Entrance:
             await self._app(scope, receive, send)
             return
         request = HTTPConnection(scope)
-        if scope["type"] == "websocket" or scope["path"] in self._is_open:
+        if scope["type"] == "websocket" or scope["path"] in self._public_paths:
             send = partial(_send_and_record, request, send)
         try:
-            if scope["path"] not in self._is_open:
+            if scope["path"] not in self._public_paths:
                 who = await self._identify(self._authorization(request))
                 caller.set(replace(who, project=request.headers.get(PROJECT_HEADER, "")))
         except Exception as error:
             if scope["type"] == "websocket":
                 await send({"type": "websocket.close", "code": REFUSED})
             else:
-                await self._refused(Request(scope), error)(scope, receive, send)
+                await self._error_handler(Request(scope), error)(scope, receive, send)
             return
         body = _Body(self, receive)
         try:
@@ -86,7 +86,7 @@ class Entrance:
             self.held -= body.size
 
     def _authorization(self, request: HTTPConnection) -> str:
-        """The header, or that of the browser's session. Raises Forbidden."""
+        """Returns the request's or its session's Authorization header. Raises Forbidden."""
         if self._callers.are_not_asked:
             refuse_other_names(request.headers.get("host", "").encode() or b"no host")
         header = request.headers.get("authorization", "")
@@ -97,16 +97,19 @@ class Entrance:
         return self._sessions.authorization(request.cookies.get(COOKIE, "")) or header
 
     async def _identify(self, authorization: str) -> Identity:
-        """Threads of their own wait for the provider, so that keys work while it is silent."""
-        known = await run_in_threadpool(self._callers.by_key, authorization)
-        if known is not None:
-            return known
-        ask = partial(self._callers.by_sign_on, authorization)
-        return await to_thread.run_sync(ask, limiter=self._asking)
+        """Authenticates a caller.
+
+        Single sign-on has its own thread limit, so API keys still work while the provider hangs.
+        """
+        identity = await run_in_threadpool(self._callers.by_key, authorization)
+        if identity is not None:
+            return identity
+        authenticate = partial(self._callers.by_sign_on, authorization)
+        return await to_thread.run_sync(authenticate, limiter=self._sign_on_limiter)
 
 
 async def _send_and_record(request: HTTPConnection, send: Send, message: Message) -> None:
-    """Records the refusals that raise no error: of a WebSocket, and of a console sign-in."""
+    """Sends a message, and audits rejected WebSockets and sign-ins, which raise no error."""
     refusals: Refusals = request.app.state.refusals
     path, who = request.scope["path"], caller.get()
     if message["type"] == "websocket.close" and message.get("code") == REFUSED:
@@ -116,26 +119,26 @@ async def _send_and_record(request: HTTPConnection, send: Send, message: Message
         elif not who.may(Role.VIEWER, EVERYWHERE):
             refusals.add(Refusal(who.name, "API", path, "WebSocket: Not Found"))
     elif message["type"] == "http.response.start" and message["status"] == 401:
-        what = f"{request.scope['method']}: Unauthorized"
-        refusals.add(Refusal(UNKNOWN, "console", path, what, "the sign-in failed"))
+        summary = f"{request.scope['method']}: Unauthorized"
+        refusals.add(Refusal(UNKNOWN, "console", path, summary, "the sign-in failed"))
     await send(message)
 
 
 class _Body:
-    """Receives a body, and refuses the rest of one for which there is no room."""
+    """Receives a request body, enforcing the per-request and total size limits."""
 
     def __init__(self, entrance: Entrance, receive: Receive) -> None:
         self._entrance, self._receive = entrance, receive
         self.size = 0
 
     async def receive(self) -> Message:
-        """The next message of the connection. Raises HTTPException."""
+        """Returns the next ASGI message. Raises HTTPException if a limit is exceeded."""
         message = await self._receive()
         size = len(message.get("body", b""))
         self.size += size
         self._entrance.held += size
         if self.size > LARGEST_BODY:
             raise HTTPException(413)
-        if self._entrance.held > MOST_HELD:
+        if self._entrance.held > MAX_BUFFERED_BYTES:
             raise HTTPException(503)
         return message

@@ -1,4 +1,4 @@
-"""Files of rows that are sent and received, and the results of work that takes long."""
+"""Routes for uploading and downloading data files, and for polling background work."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ async def send(
     platform: Installed,
     who: Caller,
     request: Request,
-    name: Annotated[str, Query(description="Its extension determines the file type.")],
+    name: Annotated[str, Query(description="File name; the extension sets the file type.")],
 ) -> UploadedFile:
-    """Begins a file with the body of the request, and returns its id."""
+    """Starts a file upload with the request body, and returns the file's id."""
     body = await request.body()
     return {"file": await run_in_threadpool(_desk(platform.home).receive, who.name, name, body)}
 
@@ -38,7 +38,7 @@ async def send(
 async def send_more(
     platform: Installed, who: Caller, request: Request, file: str, at: Annotated[int, Query(ge=0)]
 ) -> UploadedSize:
-    """Adds the body to a file that has ``at`` bytes so far."""
+    """Appends the request body to an uploaded file at byte offset ``at``."""
     body = await request.body()
     return {"bytes": await run_in_threadpool(_desk(platform.home).extend, who.name, file, at, body)}
 
@@ -47,9 +47,12 @@ async def send_more(
 def send_folder(
     platform: Installed,
     who: Caller,
-    root: Annotated[str, Query(description="The relative path that the id stands for.")],
+    root: Annotated[str, Query(description="The folder's relative path.")],
 ) -> UploadedFile:
-    """Begins a folder of rows, whose id is used like a file's. `key=value` folders are columns."""
+    """Starts a folder upload, and returns an id that works like a file id.
+
+    Subfolders named `key=value` become columns.
+    """
     return {"file": _desk(platform.home).receive_folder(who.name, root)}
 
 
@@ -59,17 +62,17 @@ async def send_to_folder(
     who: Caller,
     request: Request,
     file: str,
-    path: Annotated[str, Query(description="A relative path that begins with the `root`.")],
+    path: Annotated[str, Query(description="A relative path that starts with `root`.")],
     at: Annotated[int, Query(ge=0)] = 0,
 ) -> UploadedSize:
-    """Adds the body to a file in a folder. The file has ``at`` bytes so far."""
+    """Appends the request body to a file in an uploaded folder at byte offset ``at``."""
     body, extend = await request.body(), _desk(platform.home).extend_folder
     return {"bytes": await run_in_threadpool(extend, who.name, file, path, at, body)}
 
 
 @routes.add("GET", "/files/{file}", Role.VIEWER, Scope.CHOSEN, response_class=FileResponse)
 def receive(platform: Installed, who: Caller, file: str) -> FileResponse:
-    """A file that was sent, or that work has made."""
+    """Downloads an uploaded file, or the output of background work."""
     return FileResponse(_desk(platform.home).file(who.name, file))
 
 
@@ -78,13 +81,13 @@ async def result(
     platform: Installed,
     who: Caller,
     work: str,
-    wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for the end.")] = 0,
+    wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for completion.")] = 0,
 ) -> WorkState:
-    """Whether work has ended, and its result or ``progress``. Its error, if any, is the answer."""
-    over = monotonic() + wait
+    """Returns the result or ``progress`` of background work, or its error if it failed."""
+    deadline = monotonic() + wait
     while True:
         state = await run_in_threadpool(files_and_work.show_work, platform, who, work)
-        if state["ended"] or monotonic() >= over:
+        if state["ended"] or monotonic() >= deadline:
             return state
         await asyncio.sleep(_POLL_S)
 

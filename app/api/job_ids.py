@@ -16,12 +16,12 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.jobs.ray_jobs import CHORES, chosen_id
 from tondo.app.runs.service.request import job_of
 
-_LIST = "List them: ray job list"
+_LIST = "List the jobs: ray job list"
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """Ray's id and description of a job, and its project, which is "" for an operator's job."""
+    """A job's Ray id, details and project. The project is "" for an operator's job."""
 
     ray_id: str
     data: RayJobDetails
@@ -35,13 +35,13 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class JobIds:
-    """The jobs as one caller names them. ``fetch`` returns the job with one of Ray's ids."""
+    """Maps one caller's job ids to Ray's. ``fetch`` looks up a job by its Ray id."""
 
     who: Identity
     fetch: Callable[[str], Job | None]
 
     def find(self, name: str) -> Job:
-        """The job ``ID`` or ``ID@PROJECT``. Raises NotFound, and BadInput if there are several."""
+        """Finds a job by ``ID`` or ``ID@PROJECT``. Raises NotFound, or BadInput if ambiguous."""
         id, _, project = name.partition("@")
         if project:
             matches = [job for job in self._visible(id, [project]) if job.project == project]
@@ -55,12 +55,12 @@ class JobIds:
         return matches[0]
 
     def for_new_job(self, id: str, project: str) -> str:
-        """Ray's id for a new job. Raises BadInput if the caller can see a job with that id."""
+        """Returns the Ray id for a new job. Raises BadInput if a visible job has this id."""
         if id.startswith(job_of("")):
-            hint = "Choose another."
-            raise BadInput(f"ids that begin with {job_of('')} belong to trainings", hint)
+            hint = "Choose another id."
+            raise BadInput(f"ids that start with {job_of('')} are reserved for training runs", hint)
         if self._visible(id, [*self.who.roles, project]):
-            hint = "Choose another id, or leave it out to get a new one."
+            hint = "Choose another id, or omit it to generate one."
             raise BadInput(f'a job with the id "{id}" already exists', hint)
         if self.who.may(Role.OPERATOR, EVERYWHERE):  # they can see every job, so the id is free
             return id
@@ -69,7 +69,7 @@ class JobIds:
         return f"{id}@{project}" if is_reserved or self.fetch(id) else id
 
     def listed(self, jobs: Iterable[Job]) -> list[tuple[str, Job]]:
-        """The jobs that the caller may see, each with an id that ``find`` accepts."""
+        """Returns the jobs visible to the caller, each with an id that ``find`` accepts."""
         visible = [job for job in jobs if self.who.may(Role.VIEWER, job.project)]
         if self.who.may(Role.VIEWER, EVERYWHERE):
             return [(job.ray_id, job) for job in visible]

@@ -1,4 +1,4 @@
-"""Pages of resources, for callers who may not see all projects."""
+"""Paginates resources, filtered by the caller's project access."""
 
 from __future__ import annotations
 
@@ -10,16 +10,18 @@ from tondo.app.installation.compose import Platform
 def page_of(
     platform: Platform, who: Identity, *kinds: str, limit: int, after: str = "", named: str = ""
 ) -> tuple[list[Stored], str]:
-    """The resources that follow the address ``after``; see ``Catalog.page``.
+    """Returns a page of visible resources after the address ``after``; see ``Catalog.page``.
 
-    Also returns the address after which the next page begins, or nothing if this is the last.
+    Also returns the cursor for the next page, which is "" on the last page.
     """
-    found = list[Stored]()
+    resources = list[Stored]()
     with platform.catalog() as catalog:
-        while len(found) <= limit:
-            read = catalog.page(*kinds, limit=limit + 1, after=after, named=named)
-            found += [each for each in read if who.may(Role.VIEWER, each.resource.project)]
-            if len(read) <= limit:
+        while len(resources) <= limit:
+            batch = catalog.page(*kinds, limit=limit + 1, after=after, named=named)
+            resources += [each for each in batch if who.may(Role.VIEWER, each.resource.project)]
+            if len(batch) <= limit:
                 break
-            after = read[-1].resource.address
-    return found[:limit], found[limit - 1].resource.address if len(found) > limit else ""
+            after = batch[-1].resource.address
+    return resources[:limit], resources[limit - 1].resource.address if len(
+        resources
+    ) > limit else ""

@@ -19,9 +19,9 @@ routes = Routes("Observations")
 def metrics(
     request: Request, platform: Installed, who: Caller
 ) -> dict[str, list[RecentMetricSeries]]:
-    """The platform's metrics of the last three hours, in steps of a minute.
+    """Returns the platform's metrics for the last three hours, at one-minute resolution.
 
-    Members get those of their streams, and their gateway costs.
+    Project members see only their own stream metrics and gateway costs.
     """
     recent: RecentMetrics = request.app.state.metrics
     return {

@@ -28,7 +28,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.ray_internals import listen_on_own_address
 
 _INTERVAL_S = 30.0
-"""Ray takes 0.4 s of CPU time to write its metrics."""
+"""The metrics scrape interval. Each scrape costs Ray 0.4 s of CPU time."""
 _START_TIMEOUT_S = 120.0
 _ON_DEMAND: Mapping[str, Any] = {
     "autoscaling_config": AutoscalingConfig(
@@ -39,7 +39,7 @@ _log = logging.getLogger("tondo.api")
 
 
 class WholePath:
-    """An application whose routes begin with the prefix that Serve takes away."""
+    """ASGI middleware that restores the route prefix that Serve strips."""
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -50,7 +50,7 @@ class WholePath:
 
 
 class ApiReplica:
-    """The Serve deployment: one process, which is not in the way of predictions."""
+    """The control API's Serve deployment: one process, separate from prediction replicas."""
 
     def __init__(self, home: str) -> None:
         listen_on_own_address()
@@ -66,21 +66,21 @@ class ApiReplica:
 
 
 def _read_metrics(recent: RecentMetrics, clock: Clock) -> None:
-    """Adds what all nodes export for Prometheus, again and again."""
+    """Scrapes every node's Prometheus metrics in an endless loop."""
     never = threading.Event()
     while True:  # the first reading is the baseline, so it must not wait
         try:
             recent.add(_exported(), clock.now())
-        except Exception as error:  # of a node that has just left, say; the next look may succeed
-            _log.info("the metrics cannot be read: %s", error)
+        except Exception as error:  # e.g. a node has just left; the next scrape may succeed
+            _log.info("failed to scrape metrics: %s", error)
         never.wait(_INTERVAL_S)
 
 
 def _exported() -> Iterator[str]:
     for node in ray.nodes():
         if node["Alive"]:
-            place = f"http://{node['NodeManagerAddress']}:{node['MetricsExportPort']}/metrics"
-            yield from httpx.get(place, timeout=_INTERVAL_S, trust_env=False).text.splitlines()
+            url = f"http://{node['NodeManagerAddress']}:{node['MetricsExportPort']}/metrics"
+            yield from httpx.get(url, timeout=_INTERVAL_S, trust_env=False).text.splitlines()
 
 
 def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
@@ -94,7 +94,7 @@ def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
         **(_ON_DEMAND if is_on_demand else {"num_replicas": 1}),
         max_ongoing_requests=1_000,  # most of them wait for changes
         max_queued_requests=1_000,
-        max_surge_percent=100,  # a new version answers before the old one ends
+        max_surge_percent=100,  # the new version is ready before the old one stops
         ray_actor_options={"num_cpus": 0, **beside(Home(Path(cluster.home)))},
         graceful_shutdown_timeout_s=2,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},

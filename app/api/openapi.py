@@ -17,7 +17,7 @@ Route = tuple[str, str]
 def with_result_schemas(
     document: dict[str, Any], responses: Mapping[Route, Any], work_results: Mapping[Route, Any]
 ) -> dict[str, Any]:
-    """A copy of the document with the types of the ``responses``.
+    """Returns a copy of the document with schemas for the ``responses``.
 
     A route that starts background work also gets ``x-result``, the schema of that work's result.
     """

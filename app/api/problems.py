@@ -1,4 +1,4 @@
-"""Answers of the control API to failed requests: problem details, or pages for browsers."""
+"""Error responses: problem details for API clients, and error pages for browsers."""
 
 from __future__ import annotations
 
@@ -33,28 +33,28 @@ _log = logging.getLogger("tondo.api")
 
 
 def refused(request: Request, error: Exception) -> Response:
-    """The answer to a failed request: problem details."""
+    """Converts an error to a problem details response or a console error page."""
     request_id = request.headers.get("x-request-id", "")[:128] or uuid4().hex
     if isinstance(error, WrappedError) and isinstance(error.__cause__, Exception):
-        error = error.__cause__  # its details belong in the log, not in the answer
-    shown = _told(request, error)
-    _record(request, error, shown)
-    if not isinstance(shown, TondoError):
+        error = error.__cause__  # its details belong in the log, not in the response
+    public_error = _told(request, error)
+    _record(request, error, public_error)
+    if not isinstance(public_error, TondoError):
         _log.error("request failed", exc_info=error, extra={"request_id": request_id})
         who = caller.get()
-        if who is None or not who.may(Role.OPERATOR, EVERYWHERE):  # only they can read this line
+        if who is None or not who.may(Role.OPERATOR, EVERYWHERE):  # only operators can read logs
             hint = f"Ask an operator to look up the request id {request_id} in the log."
-            shown = TondoError(message_of(shown)[0], hint)
+            public_error = TondoError(message_of(public_error)[0], hint)
     if request.url.path.startswith(HOME):
-        return _page_of(shown, request, request_id)
-    status, body = problem_of(shown, request_id)
-    headers = {name.decode(): value.decode() for name, value in headers_of(shown)}
+        return _page_of(public_error, request, request_id)
+    status, body = problem_of(public_error, request_id)
+    headers = {name.decode(): value.decode() for name, value in headers_of(public_error)}
     headers["x-request-id"] = request_id
     return Response(body, status, headers, media_type=PROBLEM_JSON.decode())
 
 
-def _record(request: Request, error: Exception, shown: Exception) -> None:
-    """Records a refusal, or the failure of a change, unless the audit log has it already."""
+def _record(request: Request, error: Exception, public_error: Exception) -> None:
+    """Records a denied request or a failed change, unless it is already in the audit log."""
     is_denied = outcome_of(error) == REFUSED or _may_hide(request, error)
     if is_recorded(error) or not (is_denied or _is_change(request)):
         return
@@ -70,12 +70,12 @@ def _record(request: Request, error: Exception, shown: Exception) -> None:
         if is_page and not authorization and isinstance(error, Unauthorized):
             return  # the browser is only asked to sign in
         actor = refusals.stranger(authorization)
-    what = f"{request.method}: {status_of(shown)[1]}"
-    refusals.add(Refusal(actor, interface, path, what, reason_for(shown), is_denied))
+    summary = f"{request.method}: {status_of(public_error)[1]}"
+    refusals.add(Refusal(actor, interface, path, summary, reason_for(public_error), is_denied))
 
 
 def _may_hide(request: Request, error: Exception) -> bool:
-    """Whether a 404 is from a route that hides the things of other projects by itself."""
+    """Checks whether a 404 came from a route that hides other projects' resources itself."""
     is_checked = SUBJECTS.keys() & request.path_params.keys()
     return isinstance(error, NotFound) and not is_checked and not _sees_all()
 
@@ -87,17 +87,17 @@ def _is_change(request: Request) -> bool:
 
 
 def _page_of(error: Exception, request: Request, request_id: str) -> Response:
-    """The answer for a browser; strangers are asked to sign in."""
+    """Renders an error page, or redirects unauthenticated users to the sign-in page."""
     if isinstance(error, Unauthorized) and request.method == "GET":
-        asked = quote(f"{request.url.path}?{request.url.query}".rstrip("?"))
-        return RedirectResponse(f"{HOME}/sign-in?next={asked}", 303)
+        next_path = quote(f"{request.url.path}?{request.url.query}".rstrip("?"))
+        return RedirectResponse(f"{HOME}/sign-in?next={next_path}", 303)
     (status, title), (detail, hint) = status_of(error), message_of(error)
-    about = {"title": title, "detail": detail, "hint": hint}
-    return page("problem", caller.get(), status, **about, request=request_id)
+    context = {"title": title, "detail": detail, "hint": hint}
+    return page("problem", caller.get(), status, **context, request=request_id)
 
 
 def _told(request: Request, error: Exception) -> Exception:
-    """The error in the platform's own terms."""
+    """Translates framework errors to Tondo errors."""
     if isinstance(error, RequestValidationError):
         return _invalid(error)
     if isinstance(error, HTTPException):
@@ -105,26 +105,26 @@ def _told(request: Request, error: Exception) -> Exception:
         if error.status_code == 413:
             return TooLarge("the request is too large", f"Send at most {LARGEST_BODY:,} bytes.")
         if error.status_code == 503:
-            return Unavailable("too many uploads are in progress", "Send it again later.")
+            return Unavailable("too many uploads are in progress", "Try again later.")
         if error.status_code == 405:
             allowed = (error.headers or {}).get("Allow", "")
             return WrongMethod(
                 f"{path} does not accept {request.method}", f"Use {allowed}.", allowed
             )
         if error.status_code == 404:
-            what = f"{request.method} {path} is not a route"
-            return NotFound(what, f"See {PREFIX}/v1/openapi.json.")
+            message = f"{request.method} {path} is not a route"
+            return NotFound(message, f"See {PREFIX}/v1/openapi.json.")
         return BadInput(f"the request cannot be read: {error.detail}", "Send it as JSON.")
-    if isinstance(error, ValidationError):  # a form of the console
-        return BadInput(str(error.errors()[0]["msg"]), "Use the buttons of the page.")
+    if isinstance(error, ValidationError):  # from a console form
+        return BadInput(str(error.errors()[0]["msg"]), "Use the buttons on the page.")
     return in_own_terms(error)
 
 
 def in_own_terms(error: Exception) -> Exception:
-    """An error as its caller may read it: without names from projects that they may not see."""
+    """Adapts an error to the caller, removing names from projects they can't access."""
     if isinstance(error, OverflowError | UnicodeError):
-        what = f"the request has a value that cannot be stored: {error}"
-        return BadInput(what, "Use numbers of at most 64 bits, and valid Unicode.")
+        message = f"the request has a value that cannot be stored: {error}"
+        return BadInput(message, "Use numbers of at most 64 bits, and valid Unicode.")
     if isinstance(error, TondoError) and (who := caller.get()) is not None:
         error.hint = hint_for(who, error.hint)
     if isinstance(error, TondoError) and not _sees_all():
@@ -138,6 +138,6 @@ def _sees_all() -> bool:
 
 
 def _invalid(error: RequestValidationError) -> BadInput:
-    first = error.errors()[0]
-    place = ".".join(str(part) for part in first["loc"][1:]) or "the body"
-    return BadInput(f"{place}: {first['msg']}", f"See {PREFIX}/v1/openapi.json.")
+    detail = error.errors()[0]
+    location = ".".join(str(part) for part in detail["loc"][1:]) or "the body"
+    return BadInput(f"{location}: {detail['msg']}", f"See {PREFIX}/v1/openapi.json.")

@@ -14,10 +14,10 @@ from tondo.app.installation.compose import Platform
 def visible_lines(
     recent: RecentMetrics, platform: Platform, who: Identity, metrics: Collection[str], by: int = 0
 ) -> dict[str, list[Line]]:
-    """The lines of these metrics that the caller may see; see ``RecentMetrics.lines`` for ``by``.
+    """Returns the metric series visible to the caller; see ``RecentMetrics.lines`` for ``by``.
 
-    Members get their streams and their gateway costs. The other metrics add up all projects, so
-    they need a role in all of them.
+    Members see their own streams and gateway costs. The other metrics aggregate all projects, so
+    they require a role in all projects.
     """
     now = platform.clock.now()
     if who.may(Role.VIEWER, EVERYWHERE):

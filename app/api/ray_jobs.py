@@ -1,8 +1,8 @@
-"""Ray's routes for jobs, with which its own client and command work for everybody with a key.
+"""Proxies the Ray Jobs API, so that Ray's client and CLI work with a Tondo API key.
 
-Ray's dashboard answers them, to which only the platform itself has access: its token allows
-everything. What a caller may do follows the rules for trainings with code from elsewhere, and a
-job acts as whoever submitted it.
+Requests are forwarded to Ray's dashboard, which only the platform can access because its token
+grants full control. Permissions are the same as for training with uploaded code, and a job runs
+with its submitter's identity.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ JobName = Annotated[str, Path(pattern=r"^\w[\w.-]*(@[\w.-]+)?$")]
 
 
 class RuntimeEnv(BaseModel):
-    """Ray's runtime environment of a job; what is not named here is passed on."""
+    """A job's Ray runtime environment. Other fields are forwarded unchanged."""
 
     model_config = ConfigDict(extra="allow")
 
@@ -69,7 +69,7 @@ class RuntimeEnv(BaseModel):
 
 
 class NewJob(BaseModel):
-    """What Ray's client sends to start a job; what is not named here is passed on."""
+    """A job submission from Ray's client. Other fields are forwarded unchanged."""
 
     model_config = ConfigDict(extra="allow")
 
@@ -81,7 +81,7 @@ class NewJob(BaseModel):
 
 @routes.add("GET", "/version", Role.VIEWER, Scope.CHOSEN, result=RayVersion)
 def version(platform: Installed, who: Caller) -> Response:
-    """The version of Ray that runs here."""
+    """Returns the cluster's Ray version."""
     return _answer(platform, "GET", "version")
 
 
@@ -89,7 +89,7 @@ def version(platform: Installed, who: Caller) -> Response:
     "GET", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN, response_class=Response
 )
 def find_package(platform: Installed, who: Caller, protocol: Name, package: Name) -> Response:
-    """Whether a folder that a job needs was sent before."""
+    """Checks whether a job's package has already been uploaded."""
     refuse_code(platform.settings, who, None)
     return _answer(platform, "GET", f"packages/{protocol}/{package}")
 
@@ -100,7 +100,7 @@ def find_package(platform: Installed, who: Caller, protocol: Name, package: Name
 async def send_package(
     platform: Installed, who: Caller, request: Request, protocol: Name, package: Name
 ) -> Response:
-    """Takes a folder that a job needs, as an archive."""
+    """Uploads a job's package as an archive."""
     refuse_code(platform.settings, who, None)
     path, body = f"packages/{protocol}/{package}", await request.body()
 
@@ -113,7 +113,7 @@ async def send_package(
 
 @routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN, result=SubmittedRayJob)
 def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> Response:
-    """Starts a job for the ``project`` in its metadata, or the only one that the caller has."""
+    """Submits a job to the ``project`` in its metadata, or to the caller's only project."""
     metadata = {k: v for k, v in (request.metadata or {}).items() if k not in ray_jobs.RESERVED}
     project = _project_for(platform, who, metadata.get(ray_jobs.PROJECT, ""))
     metadata |= {ray_jobs.PROJECT: project, "by": who.name}
@@ -127,12 +127,14 @@ def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> 
         identity = variables_for(submitter and replace(submitter, job=ray_id, host=http.url.netloc))
         job = _with_identity(request.model_dump(exclude_none=True), identity)
         body = orjson.dumps(job | {"submission_id": ray_id, "metadata": metadata})
-        answer = _change(platform, f"submit {id}", "POST", "jobs/", body, ray_id)
-    return Response(_as_chosen(bytes(answer.body).decode(), ray_id), media_type=answer.media_type)
+        response = _change(platform, f"submit {id}", "POST", "jobs/", body, ray_id)
+    return Response(
+        _as_chosen(bytes(response.body).decode(), ray_id), media_type=response.media_type
+    )
 
 
 def _with_identity(job: Mapping[str, Any], identity: Mapping[str, str]) -> dict[str, Any]:
-    """A job with the variables that say whom it acts for. Addresses that it sets itself stay."""
+    """Adds the submitter's identity variables to a job, preserving addresses it sets itself."""
     environment = _without_identity(job.get("runtime_env"))
     variables = {**identity, **environment.get("env_vars", {})}
     has_own_python = any(map(environment.get, _OWN_PYTHON)) or _UV_RUN.search(job["entrypoint"])
@@ -143,7 +145,7 @@ def _with_identity(job: Mapping[str, Any], identity: Mapping[str, str]) -> dict[
 
 
 def _without_identity(runtime_env: Mapping[str, Any] | None) -> dict[str, Any]:
-    """A runtime environment without the platform's variables that say whom the job acts for."""
+    """Returns a runtime environment without the platform's identity variables."""
     environment = dict(runtime_env or {})
     variables = environment.pop("env_vars", None) or {}
     if others := {n: value for n, value in variables.items() if not is_set_by_platform(n, value)}:
@@ -152,40 +154,40 @@ def _without_identity(runtime_env: Mapping[str, Any] | None) -> dict[str, Any]:
 
 
 def _program(entrypoint: str) -> str:
-    """The script or module that a job runs. Its arguments and variables may be secret."""
+    """Returns a job's script or module, omitting arguments and variables that may be secret."""
     script = _SCRIPT.search(entrypoint)
     return script[0] if script else next((w for w in entrypoint.split() if "=" not in w), "")
 
 
 @routes.add("GET", "/jobs/", Role.VIEWER, Scope.CHOSEN)
 def list_jobs(platform: Installed, who: Caller) -> list[RayJobDetails]:
-    """The jobs of projects that the caller may see."""
+    """Lists the jobs in projects that the caller can access."""
     families = families_in(platform)
-    known: list[RayJobDetails] = orjson.loads(_answer(platform, "GET", "jobs/").body)
-    every = (Job(data["submission_id"] or "", data, _home(data, families)) for data in known)
-    return [_shown(who, job, name) for name, job in _ids(platform, who).listed(every)]
+    details: list[RayJobDetails] = orjson.loads(_answer(platform, "GET", "jobs/").body)
+    jobs = (Job(data["submission_id"] or "", data, _home(data, families)) for data in details)
+    return [_shown(who, job, name) for name, job in _ids(platform, who).listed(jobs)]
 
 
 @routes.add("GET", "/jobs/{job}", Role.VIEWER, Scope.CHOSEN)
 def show_job(platform: Installed, who: Caller, job: JobName) -> RayJobDetails:
-    """One job, with its state and the reason of a failure."""
+    """Returns a job's details, including its status and any failure reason."""
     return _shown(who, _ids(platform, who).find(job), job)
 
 
 @routes.add("GET", "/jobs/{job}/logs", Role.VIEWER, Scope.CHOSEN, result=RayJobLogs)
 def logs(platform: Installed, who: Caller, job: JobName) -> Response:
-    """What a job has printed."""
+    """Returns a job's logs."""
     ray_id = _ids(platform, who).find(job).ray_id
-    answer = _answer(platform, "GET", f"jobs/{ray_id}/logs")
-    text = _as_chosen(bytes(answer.body).decode(), ray_id)
-    return Response(text, answer.status_code, media_type=answer.media_type)
+    response = _answer(platform, "GET", f"jobs/{ray_id}/logs")
+    text = _as_chosen(bytes(response.body).decode(), ray_id)
+    return Response(text, response.status_code, media_type=response.media_type)
 
 
 @routes.websocket("/jobs/{job}/logs/tail")
 async def follow(socket: WebSocket, job: str) -> None:
-    """Sends what a job prints, until it ends."""
+    """Streams a job's logs until it exits."""
     platform, who = socket.app.state.platform, caller.get()
-    assert who is not None, "the entrance has not identified the caller"
+    assert who is not None, "the middleware has not authenticated the caller"
     try:
         ray_id = (await run_in_threadpool(_ids(platform, who).find, job)).ray_id
         client = await run_in_threadpool(ray_jobs.client, _cluster(platform))
@@ -200,26 +202,29 @@ async def follow(socket: WebSocket, job: str) -> None:
 
 @routes.add("POST", "/jobs/{job}/stop", Role.DEVELOPER, Scope.CHOSEN, result=StoppedRayJob)
 def stop(platform: Installed, who: Caller, job: JobName) -> Response:
-    """Ends a job."""
+    """Stops a job."""
     ray_id = _to_end(platform, who, job)
     with on_record(platform, _KIND, job, "stop") as attempt:
-        answer = _change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
-        result: StoppedRayJob = orjson.loads(answer.body)
+        response = _change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
+        result: StoppedRayJob = orjson.loads(response.body)
         if result.get("stopped") is False:
             attempt.outcome, attempt.reason = FAILED, "the job had already ended"
-    return answer
+    return response
 
 
 @routes.add("DELETE", "/jobs/{job}", Role.DEVELOPER, Scope.CHOSEN, result=DeletedRayJob)
 def delete(platform: Installed, who: Caller, job: JobName) -> Response:
-    """Removes the record of a job that has ended."""
+    """Deletes a finished job's record."""
     ray_id = _to_end(platform, who, job)
     with on_record(platform, _KIND, job, "delete"):
         return _change(platform, f"delete {job}", "DELETE", f"jobs/{ray_id}", ray_id=ray_id)
 
 
 def _to_end(platform: Platform, who: Identity, name: str) -> str:
-    """Ray's id of a job that the caller may end; those of no project are the operators'."""
+    """Checks that the caller can stop or delete a job, and returns its Ray id.
+
+    Jobs without a project require the operator role.
+    """
     job = _ids(platform, who).find(name)
     refuse_without(who, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE)
     return job.ray_id
@@ -228,28 +233,29 @@ def _to_end(platform: Platform, who: Identity, name: str) -> str:
 def _change(
     platform: Platform, change: str, method: str, path: str, body: bytes = b"", ray_id: str = ""
 ) -> Response:
-    """Passes a change on. Raises BadInput if Ray refuses it."""
-    answer = _answer(platform, method, path, body)
-    if answer.status_code != 200:
-        reason = _as_chosen(bytes(answer.body).decode().strip().rpartition("\n")[2], ray_id)
-        raise BadInput(f"Ray did not {change}: {reason}", "List the jobs: ray job list")
-    return answer
+    """Forwards a write request to Ray. Raises BadInput if Ray rejects it."""
+    response = _answer(platform, method, path, body)
+    if response.status_code != 200:
+        reason = _as_chosen(bytes(response.body).decode().strip().rpartition("\n")[2], ray_id)
+        raise BadInput(f"Ray failed to {change}: {reason}", "List the jobs: ray job list")
+    return response
 
 
 def _as_chosen(text: str, ray_id: str) -> str:
-    """One of Ray's texts with the id that the job's submitter chose."""
+    """Replaces the Ray id in ``text`` with the id that the submitter chose."""
     return text.replace(ray_id, ray_jobs.chosen_id(ray_id))
 
 
-def _project_for(platform: Platform, who: Identity, named: str) -> str:
-    """The project of a new job, or "" for an operator's.
+def _project_for(platform: Platform, who: Identity, requested_project: str) -> str:
+    """Returns a new job's project, or "" for an operator's job.
 
-    Raises BadInput if it is not clear, Forbidden if the caller may not run code for it, NotFound.
+    Raises BadInput if the project is ambiguous, Forbidden if the caller cannot run code in it, and
+    NotFound if it does not exist.
     """
-    project = named or of_caller(platform, who).project
+    project = requested_project or of_caller(platform, who).project
     if not project and not who.may(Role.OPERATOR, EVERYWHERE):
         hint = f"""Add --metadata-json '{{"{ray_jobs.PROJECT}": "NAME"}}'."""
-        raise BadInput("the job does not name its project", hint)
+        raise BadInput("the job does not specify a project", hint)
     refuse_code(platform.settings, who, project or EVERYWHERE)
     if project:
         with platform.catalog() as catalog:
@@ -259,26 +265,26 @@ def _project_for(platform: Platform, who: Identity, named: str) -> str:
 
 def _ids(platform: Platform, who: Identity) -> JobIds:
     def fetch(ray_id: str) -> Job | None:
-        answer = _answer(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
-        if answer.status_code == 404:
+        response = _answer(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
+        if response.status_code == 404:
             return None
-        if answer.status_code != 200:
-            what = f"Ray's dashboard answered with status {answer.status_code}"
-            raise Unavailable(what, "Try again, or run: tondo status")
-        data: RayJobDetails = orjson.loads(answer.body)
+        if response.status_code != 200:
+            message = f"Ray's dashboard returned status {response.status_code}"
+            raise Unavailable(message, "Try again, or run: tondo status")
+        data: RayJobDetails = orjson.loads(response.body)
         return Job(ray_id, data, _home(data, families_in(platform)))
 
     return JobIds(who, fetch)
 
 
 def _home(job: RayJobDetails, families: Mapping[str, str]) -> str:
-    """The project of a job; "" for those of the platform and its operators."""
+    """Returns a job's project, or "" for platform and operator jobs."""
     metadata = job["metadata"] or {}
     return metadata.get(ray_jobs.PROJECT) or families.get(metadata.get("model", ""), "")
 
 
 def _shown(who: Identity, job: Job, name: str) -> RayJobDetails:
-    """A job under the caller's name for it. Only owners get its environment, which has secrets."""
+    """Returns a job's details. Only owners see its environment, which may contain secrets."""
     data, is_owner = job.data.copy(), who.may(Role.OWNER, job.project)
     data["runtime_env"] = _without_identity(data.get("runtime_env")) if is_owner else {}
     if data["submission_id"] == job.ray_id:  # Ray also finds a job by the id of its driver
@@ -290,7 +296,7 @@ def _shown(who: Identity, job: Job, name: str) -> RayJobDetails:
 
 
 def _answer(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:
-    """Ray's own answer."""
+    """Forwards a request to Ray's dashboard and returns the response."""
     status, content, kind = ray_jobs.ask(_cluster(platform), method, f"/api/{path}", body)
     return Response(content, status, media_type=kind)
 

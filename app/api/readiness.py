@@ -1,4 +1,4 @@
-"""Waits until the front door routes requests to an application."""
+"""Waits until the HTTP proxy routes requests to an application."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _REQUEST_TIMEOUT_S = 5.0
 def await_route(url: str, prefix: str, timeout_s: float) -> bool:
     """Waits until the proxy at ``url`` has a route for ``prefix``; returns False on timeout.
 
-    Until then, requests for that prefix reach the predictors, which answer them with 404.
+    Until then, requests for that prefix reach the predictors, which return 404.
     """
     deadline = time.monotonic() + timeout_s
     with httpx.Client(base_url=url, timeout=_REQUEST_TIMEOUT_S, trust_env=False) as client:

@@ -1,4 +1,4 @@
-"""Records the requests that the control API, the console and MLflow's entrance turn away."""
+"""Records requests rejected by the control API, the console and the MLflow proxy."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.serving.web.access import FileKeys
 
 
 class Refusals:
-    """Buffers refused requests for ``wait_s`` seconds, so that no answer waits for the disk."""
+    """Buffers rejected requests for ``wait_s`` seconds, so responses never wait for the disk."""
 
     def __init__(self, platform: Platform, wait_s: float = 0.5) -> None:
         self._buffer = RefusalBuffer(partial(record_refusals, platform), wait_s)
@@ -22,7 +22,7 @@ class Refusals:
         self._buffer.add(refusal)
 
     def stranger(self, authorization: str) -> str:
-        """The actor of a request that was not authenticated: an expired key, or ``unknown``."""
+        """Returns the actor for an unauthenticated request: an expired key or ``unknown``."""
         return self._keys.actor(authorization.encode(errors="replace"))
 
     def write(self) -> None:

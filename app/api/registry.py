@@ -1,4 +1,4 @@
-"""Collects the operations of all subjects for the control API and for agents."""
+"""Collects all operations for the control API and the MCP server."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ _OVERRIDES = {
 
 
 def all_operations() -> list[tuple[Area, AnyOperation]]:
-    """Every operation, with its area."""
+    """Returns every operation with its area."""
     return [
         (_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)
         for module, area in _MODULES.items()

@@ -1,4 +1,4 @@
-"""Names the role that works, on routes that may need more than the role they declare."""
+"""Permission hints for routes that may require a higher role than they declare."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _MAY_SEND_CODE = {("POST", "/runs"), ("POST", "/families/{family}/imports")}
 
 
 def explain(settings: Settings, who: Identity, route: tuple[str, str], error: Forbidden) -> None:
-    """Completes the hint for a caller without a route's role, or raises a more exact refusal."""
+    """Adds the required role to a Forbidden error's hint, or raises a more specific error."""
     if route in _SENDS_CODE:
         refuse_code(settings, who, None)
     elif route in _MAY_SEND_CODE:

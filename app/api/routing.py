@@ -1,8 +1,7 @@
-"""Routes of the control API, each with the role that it needs.
+"""Declares control API routes with their required roles.
 
-A route without a role cannot be written. One that is about something, such as ``{deployment}``,
-needs the role in the project of that deployment; others need it everywhere, unless they choose for
-themselves what a caller may see.
+A route whose path names a resource, such as ``{deployment}``, requires the role in that resource's
+project. Other routes require it in all projects, unless they filter their own results.
 """
 
 from __future__ import annotations
@@ -36,14 +35,14 @@ Handler = TypeVar("Handler", bound=Callable[..., Any])
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """What a route asks of its callers."""
+    """The role and scope that a route requires."""
 
     role: Role
     scope: Scope
     route: tuple[str, str]
 
     def check(self, request: Request) -> None:
-        """Raises Forbidden without the role, and NotFound for what the caller may not see."""
+        """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
         platform, who, path = _platform(request), _identity(), request.path_params
         try:
             path.update(check_caller(platform, who, self.role, self.scope, path))
@@ -55,8 +54,8 @@ class Needs:
 class Routes(APIRouter):
     """A group of routes with one OpenAPI tag.
 
-    ``needs`` has what each of them asks for, and ``results`` the type of its JSON response, both by
-    method and path.
+    ``needs`` holds each route's required role and ``results`` its JSON response type. Both are
+    keyed by method and path.
     """
 
     def __init__(self, tag: str) -> None:
@@ -72,38 +71,38 @@ class Routes(APIRouter):
         scope: Scope = Scope.EVERYWHERE,
         *,
         result: Any = None,
-        **more: Any,
+        **options: Any,
     ) -> Callable[[Handler], Handler]:
-        """Declares a route; see ``Needs`` for ``role`` and ``scope``.
+        """Declares a route; callers need ``role`` in the projects that ``scope`` selects.
 
         ``result`` is the type of the JSON in a ``Response`` that the handler builds itself.
         """
         needs = self.needs[method, path] = Needs(role, scope, (method, path))
 
-        def added(handler: Handler) -> Handler:
-            shown = {"x-role": role.word, "x-scope": scope.name.lower()}
+        def register(handler: Handler) -> Handler:
+            extensions = {"x-role": role.word, "x-scope": scope.name.lower()}
             self.add_api_route(
                 path,
                 handler,
                 methods=[method],
                 dependencies=[Depends(needs.check)],
-                openapi_extra=shown,
+                openapi_extra=extensions,
                 response_model=self._declare_result(method, path, handler, result),
-                **more,
+                **options,
             )
             return handler
 
-        return added
+        return register
 
     def add_public(self, path: str) -> Callable[[Handler], Handler]:
         """Declares a GET route that needs no role."""
 
-        def added(handler: Handler) -> Handler:
+        def register(handler: Handler) -> Handler:
             model = self._declare_result("GET", path, handler)
             self.add_api_route(path, handler, response_model=model)
             return handler
 
-        return added
+        return register
 
     def _declare_result(
         self, method: str, path: str, handler: Callable[..., Any], result: Any = None
@@ -111,47 +110,49 @@ class Routes(APIRouter):
         """Records the type of a route's result, and returns the model for FastAPI.
 
         That is never the type itself: FastAPI would drop or convert values to fit it, such as those
-        that an earlier release stored, and HTTP would then answer differently from Python.
+        that an earlier release stored, and HTTP would then return other results than Python.
         """
-        returned = inspect.signature(handler, eval_str=True).return_annotation
-        is_raw = returned is Page or Response in getattr(returned, "__mro__", ())
+        return_type = inspect.signature(handler, eval_str=True).return_annotation
+        is_raw = return_type is Page or Response in getattr(return_type, "__mro__", ())
         if result is not None or not is_raw:
-            self.results[method, path] = result or returned
+            self.results[method, path] = result or return_type
         return None if is_raw else Any
 
     def add_operation(self, operation: AnyOperation) -> None:
         """Declares the route of an operation."""
         is_page = operation.signature.return_annotation is Page
-        more = {"response_class": HTMLResponse} if is_page else {}
+        options = {"response_class": HTMLResponse} if is_page else {}
         declare = self.add(
-            operation.method, operation.path, operation.role, operation.scope, **more
+            operation.method, operation.path, operation.role, operation.scope, **options
         )
         declare(_handler(operation))
 
 
 def _handler(operation: AnyOperation) -> Callable[..., Any]:
-    """The operation as a function that FastAPI calls, which also takes its types from it."""
+    """Wraps an operation in a FastAPI handler with a matching signature."""
 
     def handler(platform: Platform, who: Identity, **arguments: Any) -> Any:
         return begin(platform, who, operation, **arguments)
 
-    known = {"platform": Installed, "who": Caller}
-    parts = [Parameter(n, Parameter.KEYWORD_ONLY, annotation=kind) for n, kind in known.items()]
-    parts += [_routed(part, operation.path) for part in operation.parts.values()]
-    returned = StartedWork if operation.takes_long else operation.signature.return_annotation
+    dependencies = {"platform": Installed, "who": Caller}
+    parameters = [
+        Parameter(n, Parameter.KEYWORD_ONLY, annotation=kind) for n, kind in dependencies.items()
+    ]
+    parameters += [_routed(part, operation.path) for part in operation.parts.values()]
+    return_type = StartedWork if operation.takes_long else operation.signature.return_annotation
     handler.__name__, handler.__doc__ = operation.name, operation.function.__doc__
-    signature = Signature(parts, return_annotation=returned)
+    signature = Signature(parameters, return_annotation=return_type)
     handler.__signature__ = signature  # type: ignore[attr-defined]
     handler.changes = operation.changes  # type: ignore[attr-defined]
     return handler
 
 
-def _routed(part: Parameter, path: str) -> Parameter:
-    """A parameter, which comes from the path, the body, or else the query."""
-    kind = part.annotation
-    if not is_body(kind) and f"{{{part.name}}}" not in path:
-        kind = Annotated[kind, Query()]
-    return part.replace(kind=Parameter.KEYWORD_ONLY, annotation=kind)
+def _routed(parameter: Parameter, path: str) -> Parameter:
+    """Marks a parameter as a query parameter unless it comes from the path or body."""
+    annotation = parameter.annotation
+    if not is_body(annotation) and f"{{{parameter.name}}}" not in path:
+        annotation = Annotated[annotation, Query()]
+    return parameter.replace(kind=Parameter.KEYWORD_ONLY, annotation=annotation)
 
 
 def _platform(request: Request) -> Platform:
@@ -174,6 +175,6 @@ async def _installed(request: Request) -> Platform:
 
 
 Installed = Annotated[Platform, Depends(_installed)]
-"""The installation that a handler works with."""
+"""The FastAPI dependency that provides the platform."""
 Caller = Annotated[Identity, Depends(_caller)]
-"""Who makes the call."""
+"""The FastAPI dependency that provides the authenticated caller."""

@@ -23,12 +23,15 @@ class AuditMethods(Calls):
     def audit(
         self, of: str = "", actor: str = "", since: datetime | Length = ""
     ) -> Listing[AuditLogEntry]:
-        """Who changed which resource or model version; ``since`` is a time, or ``7d`` for a week.
+        """Lists changes to resources and model versions, oldest first.
 
-        ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
+        Args:
+            of: A kind, ``Kind/name``, model family, ``family:version`` or ``family@alias``.
+            actor: Only list changes by this user.
+            since: A start time, or a duration such as ``7d`` for the last week.
         """
         return Listing(self._do(operations.audit, of=of, actor=actor, since=since_text(since)))
 
     def verify_audit(self) -> Listing[AuditLogVerification]:
-        """Checks every audit log; ``problem`` is empty if one is intact."""
+        """Checks every audit log for tampering. ``problem`` is empty for an intact log."""
         return Listing(self._do(operations.verify_audit))

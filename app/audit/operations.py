@@ -19,9 +19,9 @@ from tondo.genai_gateway.records import audit as gateway_audit
 def audit(
     platform: Platform, who: Identity, of: str = "", actor: str = "", since: str = ""
 ) -> list[AuditLogEntry]:
-    """Who changed which resource or model version, oldest first.
+    """Lists changes to resources and model versions, oldest first.
 
-    Members get the entries about their projects.
+    Members see only the entries for their projects.
     """
     kind, _, name = of.partition("/")
     project = owners.default_project(who)
@@ -32,12 +32,12 @@ def audit(
 
 @operation("GET", "/audit/verification", Role.OPERATOR)
 def verify_audit(platform: Platform) -> list[AuditLogVerification]:
-    """Whether anybody altered the record of changes."""
+    """Checks the audit logs for tampering."""
     return _audit_logs(platform)
 
 
 def _audit_logs(platform: Platform) -> list[AuditLogVerification]:
-    """The state of every audit log of an installation."""
+    """Verifies every audit log, including the gateway's."""
     rows = verify(platform)
     for path in sorted(LlmHome.of(platform).audit.glob("*.jsonl")):
         verdict = gateway_audit.verify_audit(path)

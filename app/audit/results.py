@@ -4,7 +4,7 @@ from typing_extensions import TypedDict
 
 
 class AuditedAction(TypedDict):
-    """Who did or attempted what, and its outcome."""
+    """An attempted action, with its actor and outcome."""
 
     actor: str
     action: str

@@ -32,28 +32,28 @@ async def changes(
     limit: Annotated[int, Query(ge=1, le=10_000)] = 1_000,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for a change.")] = 0,
 ) -> ChangeFeedPage:
-    """The changes after a token, and the token to continue from."""
-    over = monotonic() + wait
+    """Returns the changes after a token, and the token to continue from."""
+    deadline = monotonic() + wait
     while True:
-        found = await run_in_threadpool(_changes, platform, who, since, limit)
-        if found["changes"] or monotonic() >= over:
-            return found
-        since = found["next"]
+        page = await run_in_threadpool(_changes, platform, who, since, limit)
+        if page["changes"] or monotonic() >= deadline:
+            return page
+        since = page["next"]
         await asyncio.sleep(_POLL_S)
 
 
 def _changes(platform: Platform, who: Identity, since: str, limit: int) -> ChangeFeedPage:
-    """The changes that the caller may see; those of what is gone are for viewers of everything."""
-    found = changes_since(platform, since, limit)
+    """Returns the visible changes. Those to deleted resources need access to all projects."""
+    page = changes_since(platform, since, limit)
     if not who.may(Role.OPERATOR, EVERYWHERE):
-        found["changes"] = [row for row in found["changes"] if not _is_refusal(row)]
-    if not found["changes"] or who.may(Role.VIEWER, EVERYWHERE):
-        return found
-    home = homes_in(platform)
-    rows = visible(found["changes"], who, lambda row: home(row["subject"]))
-    return {**found, "changes": [as_seen_by(who, row) for row in rows]}
+        page["changes"] = [row for row in page["changes"] if not _is_refusal(row)]
+    if not page["changes"] or who.may(Role.VIEWER, EVERYWHERE):
+        return page
+    project_of = homes_in(platform)
+    rows = visible(page["changes"], who, lambda row: project_of(row["subject"]))
+    return {**page, "changes": [as_seen_by(who, row) for row in rows]}
 
 
 def _is_refusal(row: WatchedChange) -> bool:
-    """Whether a row is about a request that was turned away, which may name any project."""
+    """Checks whether an entry is a rejected request, which could mention any project."""
     return row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS}/")

@@ -22,7 +22,7 @@ class KeyMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for API keys."""
 
     def keys(self) -> Listing[ListedApiKey]:
-        """The active API keys, without their texts."""
+        """Lists the active API keys, without their secrets."""
         return Listing(self._do(operations.list_keys))
 
     def create_key(
@@ -34,7 +34,15 @@ class KeyMethods(Calls):
         only: Iterable[str] = (),
         length: Length | None = None,
     ) -> str:
-        """Makes an API key, valid for a time such as ``90d``; its text is shown only once."""
+        """Creates an API key and returns its secret, which cannot be retrieved later.
+
+        Args:
+            name: The key's name, or ``PROJECT/NAME`` for a project key.
+            role: The key's role in the control API: viewer, developer, owner or operator.
+            projects: Limits the role to these projects.
+            only: Limits the key to patterns such as ``models/fraud*``.
+            length: The key's lifetime, such as ``90d``. By default, the key never expires.
+        """
         request = {
             "name": name,
             "role": role,
@@ -42,10 +50,10 @@ class KeyMethods(Calls):
             "only": [*only],
             "for": length_text(length),
         }
-        created = as_result(self._do(operations.create_key, request=request))
-        for remark in created.get("remarks", ()) if has_notes.get() else ():
+        result = as_result(self._do(operations.create_key, request=request))
+        for remark in result.get("remarks", ()) if has_notes.get() else ():
             note(f"warning: {remark}")  # the command gets only the key
-        return created["key"]
+        return result["key"]
 
     def revoke_key(self, name: str) -> None:
         """Revokes an API key, which takes effect within a second."""

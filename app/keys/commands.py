@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(help="Create, list and revoke API keys.", no_args_is_help=True)
 
-Name = Annotated[str, typer.Argument(help="Who the key is for; PROJECT/NAME is a project's key.")]
+Name = Annotated[str, typer.Argument(help="Key name, or PROJECT/NAME for a project key.")]
 
 
 @app.command()
@@ -24,28 +24,30 @@ def create(
     name: Name,
     only: Annotated[
         list[str] | None,
-        typer.Option(metavar="KIND/NAME", help="Limit it to models, features or sources."),
+        typer.Option(
+            metavar="KIND/NAME", help="Limit the key to these models, features or sources."
+        ),
     ] = None,
     length: Annotated[
-        str | None, typer.Option("--for", metavar="TIME", help="How long it is valid, e.g. 90d.")
+        str | None, typer.Option("--for", metavar="TIME", help="Key lifetime, e.g. 90d.")
     ] = None,
     role: Annotated[
-        str, typer.Option(help=f"Make it a key for the control API, as {', '.join(ROLES)}.")
+        str, typer.Option(help=f"Create a control API key with this role: {', '.join(ROLES)}.")
     ] = "",
     project: Annotated[
-        list[str] | None, typer.Option(help="The role is for this project only; may be repeated.")
+        list[str] | None, typer.Option(help="Limit the role to this project; may be repeated.")
     ] = None,
 ) -> None:
     """Create an API key; it is shown only once.
 
-    An owner's key belongs to their project, and reaches nothing outside it.
+    An owner's key belongs to their project, and has no access outside it.
     """
     with usage():
-        text = here().create_key(
+        secret = here().create_key(
             name, role=role, projects=project or (), only=only or (), length=length
         )
-    note(f"The key of {name}. Save it now: it cannot be shown again.")
-    say(text)
+    note(f"Created key {name}. Save it now: it cannot be shown again.")
+    say(secret)
 
 
 @app.command("list")
@@ -60,8 +62,8 @@ def list_keys(output: OutputOption = Output.table) -> None:
         "EXPIRES": lambda row: brief(row.get("expiresAt")),
         "SHA256": lambda row: row["sha256"][:12],
     }
-    none = "There are no keys. Create one: tondo keys create NAME"
-    show_list(here().keys(), columns, output, none=none)
+    empty_message = "There are no keys. Create one: tondo keys create NAME"
+    show_list(here().keys(), columns, output, none=empty_message)
 
 
 @app.command()

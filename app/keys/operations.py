@@ -21,7 +21,7 @@ from tondo.serving.web.project_keys import project_of_key
 
 
 class NewKey(BaseModel):
-    """An API key to make; see ``tondo keys create``."""
+    """A request to create an API key; see ``tondo keys create``."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -34,7 +34,7 @@ class NewKey(BaseModel):
 
 @operation("GET", "/keys", Role.OWNER, Scope.CHOSEN)
 def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
-    """The active API keys, without their texts. Owners get the keys of their projects."""
+    """Lists the active API keys, without their secrets. Owners see their projects' keys."""
     keys = active_keys(platform)
     if who.may(Role.OPERATOR, EVERYWHERE):
         return keys
@@ -48,9 +48,9 @@ def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
 
 @operation("POST", "/keys", Role.OWNER, Scope.CHOSEN)
 def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApiKey:
-    """Makes an API key; its text is shown only once.
+    """Creates an API key. Its secret is returned only once.
 
-    An owner's key belongs to their project, and reaches nothing outside it.
+    An owner's key belongs to their project, and has no access outside it.
     """
     only, role, projects = request.only, request.role, request.projects
     length = None if request.length is None else read_duration(request.length)
@@ -62,21 +62,21 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
         only, projects = (only, [project]) if role else (only or [*owners.EVERYTHING], [])
     remarks = _unknown_projects(platform, who, {*projects, project} - {""})
     key = make_key(platform, name, only, length, role, projects)
-    created: CreatedApiKey = {"name": request.name, "key": key}
+    result: CreatedApiKey = {"name": request.name, "key": key}
     if remarks:
-        created["remarks"] = remarks
-    return created
+        result["remarks"] = remarks
+    return result
 
 
 def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
-    """Warnings, not errors, because scripts may create keys before they apply the project."""
+    """Returns a warning per unknown project. Scripts may create keys before the project."""
     if not projects:
         return []
     with platform.catalog() as catalog:
-        known = [p.name for p in catalog.resources("Project") if who.may(Role.VIEWER, p.name)]
+        names = [p.name for p in catalog.resources("Project") if who.may(Role.VIEWER, p.name)]
     return [
-        f'Project "{name}" does not exist yet. {did_you_mean(name, known, "projects")}'
-        for name in sorted(projects.difference(known))
+        f'Project "{name}" does not exist yet. {did_you_mean(name, names, "projects")}'
+        for name in sorted(projects.difference(names))
     ]
 
 

@@ -1,1 +1,1 @@
-"""How operations are declared, authorized, audited and run. Each subject declares its own."""
+"""The framework for declaring, authorizing, auditing and running operations."""

@@ -1,4 +1,4 @@
-"""What the audit log says about a call of an operation."""
+"""Describes operation calls for the audit log."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _KINDS = {
     "source": "Source",
     "view": "FeatureView",
 }
-"""What each argument of a path names."""
+"""The resource kind of each path parameter."""
 _PRIVATE_FIELDS = ("code",)
 _LONGEST_VALUE, _LONGEST_SUMMARY = 200, 500
 
@@ -35,10 +35,10 @@ _LONGEST_VALUE, _LONGEST_SUMMARY = 200, 500
 def subject_of(
     platform: Platform, route: str, path: Mapping[str, str], body: BaseModel | None, kind: str = ""
 ) -> tuple[str, str]:
-    """The kind and name of what a call changes; models have no kind.
+    """Returns the kind and name of the resource that a call changes. Models have no kind.
 
-    ``platform`` resolves the caller's names, ``path`` has the arguments in the ``route``, and
-    ``kind`` is the one that the operation declares, if any.
+    ``platform`` resolves the caller's names, ``path`` holds the path parameters of ``route``, and
+    ``kind`` is the operation's declared kind, if any.
     """
     area, name = route.split("/")[1], getattr(body, "name", "") or getattr(body, "table", "")
     if kind:
@@ -64,7 +64,7 @@ def subject_of(
 
 
 def summary_of(body: BaseModel | None) -> str:
-    """The fields of a request in short, without definitions, code, rows or folders."""
+    """Summarizes a request's fields, omitting definitions, code, rows and folders."""
     fields = {} if body is None else body.model_dump(by_alias=True, exclude_unset=True)
     skipped = ("name", "table", *_PRIVATE_FIELDS)
     parts = [f"{n}={_short(value)}" for n, value in fields.items() if value and n not in skipped]
@@ -72,7 +72,7 @@ def summary_of(body: BaseModel | None) -> str:
 
 
 def outcome_in(operation: str, body: BaseModel | None, result: Any) -> tuple[str, str]:
-    """The outcome of a call that returned, and its reason; some results report a failure."""
+    """Returns a completed call's outcome and reason. Some results indicate a failure."""
     if getattr(body, "dry_run", False):
         return DRY_RUN, ""
     if operation == "cancel" and result["phase"] != CANCELLED:

@@ -1,7 +1,7 @@
-"""Declares operations: typed functions with the role that they need, and their place in the API.
+"""Declares operations: typed functions with a required role and an API route.
 
-An operation gets the installation and its caller, then its own arguments. The control API makes a
-route of each, and ``Store`` and ``Remote`` call it here or through that route.
+An operation receives the platform and the caller, followed by its own arguments. The control API
+creates a route for each operation. ``Store`` calls it directly, and ``Remote`` calls the route.
 """
 
 from __future__ import annotations
@@ -40,35 +40,39 @@ interface: ContextVar[str] = ContextVar("tondo_interface", default="")
 """The protocol of the current call, for the audit log, unless it is HTTP or Python."""
 _API = "/api/v1"
 NewFile = NewType("NewFile", str)
-"""The path of a file that an operation makes. Over HTTP, it can be fetched afterwards."""
+"""The path of an operation's output file. HTTP clients can download it afterward."""
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
 Body = TypeVar("Body", bound=BaseModel)
 Page = NewType("Page", str)
-"""HTML."""
+"""An HTML page returned by an operation."""
 ROWS = "rows"
-"""The field of a request that takes data files; only it also takes folders."""
+"""The request field for data files. It is the only field that also accepts folders."""
 _SENT: dict[str, Any] = {"format": "file"}
 
 
-def sent_file(default: Any = ..., **about: Any) -> Any:
-    """A field with the path of a file. Over HTTP, it has the id of one that was sent."""
-    return Field(default, json_schema_extra=_SENT, **about)
+def sent_file(default: Any = ..., **options: Any) -> Any:
+    """Declares a field that holds a file path or, over HTTP, an uploaded file's id."""
+    return Field(default, json_schema_extra=_SENT, **options)
 
 
 def sent_files(body: type[BaseModel]) -> Iterator[str]:
-    """The fields of a body that name files."""
+    """Yields the names of a request model's file fields."""
     fields = body.model_fields.items()
     return (name for name, field in fields if field.json_schema_extra == _SENT)
 
 
 def here(project: str = "") -> Identity:
-    """Who works on the platform's own machine, for a project if there is one."""
+    """Returns the operator identity of a local caller, optionally working in ``project``."""
     return Identity("", {EVERYWHERE: Role.OPERATOR}, project)
 
 
 class Scope(Enum):
-    """In which projects a caller needs the role of an operation."""
+    """The projects in which a caller needs an operation's role.
+
+    ``EVERYWHERE`` means all projects. ``CHOSEN`` means any one; the operation filters out the
+    others.
+    """
 
     EVERYWHERE = "everywhere"
     CHOSEN = "in one; the operation itself leaves out what is of others"
@@ -76,9 +80,9 @@ class Scope(Enum):
 
 @dataclass(frozen=True)
 class Operation(Generic[P, R]):
-    """A function that the API has at a path, with the role that it needs there.
+    """A function exposed at an API path, with its required role.
 
-    ``noted`` is the kind of what it changes, if that leaves no other entry in the audit.
+    ``noted`` is the resource kind to audit, for changes that create no other audit log entry.
     """
 
     function: Callable[P, R]
@@ -89,10 +93,10 @@ class Operation(Generic[P, R]):
     changes: bool
     noted: str
 
-    def __call__(self, *arguments: P.args, **named: P.kwargs) -> R:
+    def __call__(self, *arguments: P.args, **kwargs: P.kwargs) -> R:
         if not self.changes:
-            return self.function(*arguments, **named)
-        bound = self.signature.bind(*arguments, **named).arguments
+            return self.function(*arguments, **kwargs)
+        bound = self.signature.bind(*arguments, **kwargs).arguments
         return self._recorded(bound["platform"], caller.get() or here(), bound)
 
     @property
@@ -107,59 +111,59 @@ class Operation(Generic[P, R]):
 
     @property
     def takes_long(self) -> bool:
-        """Whether it may take minutes: the API starts it, and callers ask for its result."""
+        """Whether the API runs the operation in the background while callers poll."""
         return any(part.annotation == Advance for part in self.signature.parameters.values())
 
     @property
     def is_always_recorded(self) -> bool:
-        """Whether every call gets an entry in the audit log, and not only one that fails."""
+        """Whether every call is audited, rather than only failed calls."""
         return self.changes and (bool(self.noted) or self.takes_long)
 
     @property
     def makes_file(self) -> bool:
-        """Whether it writes a file, whose path it gets."""
+        """Whether the operation writes an output file."""
         return any(part.annotation is NewFile for part in self.signature.parameters.values())
 
     @property
     def fields(self) -> Collection[str]:
-        """The fields of the body of its requests."""
+        """The field names of the request body."""
         bodies = (p.annotation for p in self.parts.values() if is_body(p.annotation))
         return {name for body in bodies for name in body.model_fields}
 
     def reads_many(self, field: str) -> bool:
-        """Whether a field of the request takes several files."""
+        """Checks whether a request field accepts multiple files."""
         bodies = [p.annotation for p in self.parts.values() if is_body(p.annotation)]
         return any(body.model_fields[field].annotation == list[str] for body in bodies)
 
     @property
     def parts(self) -> Mapping[str, inspect.Parameter]:
-        """The parameters that callers give."""
-        known = (Platform, Identity, Advance, NewFile)
+        """The parameters that callers pass, excluding injected ones."""
+        injected_types = (Platform, Identity, Advance, NewFile)
         parts = self.signature.parameters.items()
-        return {name: part for name, part in parts if part.annotation not in known}
+        return {name: part for name, part in parts if part.annotation not in injected_types}
 
     def call(self, platform: Platform, who: Identity, **arguments: Any) -> R:
-        """Runs it here, with the names that the caller means. Raises BadInput for a bad body."""
+        """Resolves the arguments and runs the operation locally. Raises BadInput."""
         return self.run(platform, who, **self.named(platform, who, **arguments))
 
     def named(self, platform: Platform, who: Identity, **arguments: Any) -> dict[str, Any]:
-        """The arguments with stored names and checked bodies. Raises BadInput."""
+        """Resolves resource names and validates request bodies. Raises BadInput."""
         bodies = {name: p.annotation for name, p in self.parts.items() if is_body(p.annotation)}
         with self.errors_on_record(platform, who, arguments):
-            named = called(of_caller(platform, who), self._in_path(arguments))
-            read = {name: checked(kind, arguments[name]) for name, kind in bodies.items()}
-        return {**arguments, **named, **read}
+            names = called(of_caller(platform, who), self._in_path(arguments))
+            models = {name: checked(kind, arguments[name]) for name, kind in bodies.items()}
+        return {**arguments, **names, **models}
 
     def run(self, platform: Platform, who: Identity, **arguments: Any) -> R:
-        """Runs it here with named arguments."""
-        about: dict[Any, Any] = {Platform: replace(platform, project=STORED), Identity: who}
-        for name, part in self.signature.parameters.items():
-            if part.annotation in (Platform, Identity):
-                arguments[name] = about[part.annotation]
+        """Runs the operation locally with arguments that are already resolved."""
+        dependencies: dict[Any, Any] = {Platform: replace(platform, project=STORED), Identity: who}
+        for name, parameter in self.signature.parameters.items():
+            if parameter.annotation in (Platform, Identity):
+                arguments[name] = dependencies[parameter.annotation]
         return self._recorded(platform, who, arguments)
 
     def check(self, platform: Platform, who: Identity, **arguments: Any) -> None:
-        """Raises Forbidden without the role, and NotFound for what the caller may not see."""
+        """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
         try:
             check_caller(platform, who, self.role, self.scope, self._in_path(arguments))
         except TondoError as error:
@@ -167,7 +171,7 @@ class Operation(Generic[P, R]):
             raise
 
     def request(self, **arguments: Any) -> tuple[str, str, Any, dict[str, Any]]:
-        """The method, path, body and query with which the control API runs it."""
+        """Returns the HTTP method, path, body and query for a call to the control API."""
         parts = self._in_path(arguments)
         names = {name: quote(text.replace("/", SLASH), safe="") for name, text in parts.items()}
         path = self.path.format(**names)
@@ -183,7 +187,7 @@ class Operation(Generic[P, R]):
     def errors_on_record(
         self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
     ) -> Iterator[None]:
-        """Records any error of a change, and the refusal of a read."""
+        """Records failed changes and denied reads in the audit log."""
         try:
             with self._hiding(who):
                 yield
@@ -206,7 +210,7 @@ class Operation(Generic[P, R]):
         return result
 
     def _hiding(self, who: Identity) -> AbstractContextManager[None]:
-        """If the path names nothing of a project, the function itself hides what others own."""
+        """Treats NotFound as a denial if the operation does its own access checks."""
         is_checked = any(f"{{{name}}}" in self.path for name in SUBJECTS)
         return nullcontext() if is_checked else _hidden_from(who)
 
@@ -216,18 +220,18 @@ class Operation(Generic[P, R]):
         if isinstance(error, TondoError) and outcome_of(error) == REFUSED:
             path = _API + self.path.format_map(defaultdict(str, self._in_path(arguments)))
             method = " via ".join(filter(None, (self.method, interface.get())))
-            what = f"{method}: {status_of(error)[1]}"
-            record_failure(platform, error, ACCESS, path, "refuse", what)
+            details = f"{method}: {status_of(error)[1]}"
+            record_failure(platform, error, ACCESS, path, "refuse", details)
 
     def _entry(
         self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
     ) -> tuple[str, str, str, str]:
-        """The kind, name, action and details of a call, for the audit log."""
+        """Returns a call's kind, name, action and details for the audit log."""
         body, path = _body(arguments), self._in_path(arguments)
         kind, name = subject_of(of_caller(platform, who), self.path, path, body, self.noted)
         via = f"via {interface.get()}" if interface.get() else ""
-        what = ", ".join(filter(None, (summary_of(body), via)))
-        return kind, name, self.name.replace("_", " "), what
+        details = ", ".join(filter(None, (summary_of(body), via)))
+        return kind, name, self.name.replace("_", " "), details
 
     def _in_path(self, arguments: Mapping[str, Any]) -> dict[str, str]:
         return {name: str(each) for name, each in arguments.items() if f"{{{name}}}" in self.path}
@@ -242,9 +246,9 @@ def _body(arguments: Mapping[str, Any]) -> BaseModel | None:
 
 @contextmanager
 def _hidden_from(who: Identity) -> Iterator[None]:
-    """Raises NotFound as Hidden, unless the caller sees all projects.
+    """Converts NotFound to Hidden, unless the caller can access all projects.
 
-    Whether the thing exists makes no difference, or the audit log would reveal it.
+    Missing and hidden resources are treated alike, so the audit log doesn't reveal which exist.
     """
     try:
         yield
@@ -255,43 +259,43 @@ def _hidden_from(who: Identity) -> Iterator[None]:
 
 
 def is_body(kind: Any) -> bool:
-    """Whether a parameter of this type is the body of a request."""
+    """Checks whether a parameter type is a request body model."""
     return isinstance(kind, type) and issubclass(kind, BaseModel)
 
 
 def checked(kind: type[Body], body: Any) -> Body:
-    """The body of a request as its type. Raises BadInput."""
+    """Validates a request body against its model. Raises BadInput."""
     try:
         return kind.model_validate(body)
     except ValidationError as error:
-        first = error.errors()[0]
-        place = ".".join(map(str, first["loc"]))
-        raise BadInput(f"{place}: {first['msg']}", "Correct it.") from None
+        detail = error.errors()[0]
+        location = ".".join(map(str, detail["loc"]))
+        raise BadInput(f"{location}: {detail['msg']}", "Fix this field and try again.") from None
 
 
 def check_caller(
     platform: Platform, who: Identity, role: Role, scope: Scope, path: Mapping[str, str]
 ) -> dict[str, str]:
-    """The stored names of what a path names, which the caller may see, and has the role for.
+    """Checks the caller's access to the resources in a path, and returns their stored names.
 
     Raises Forbidden and NotFound.
     """
     with _hidden_from(who):
-        named = {**path, **called(of_caller(platform, who), path)}
-    if "run" in named:
-        check_on_record(platform, who, named["run"])
-    if SUBJECTS.keys() & named.keys():
+        names = {**path, **called(of_caller(platform, who), path)}
+    if "run" in names:
+        check_on_record(platform, who, names["run"])
+    if SUBJECTS.keys() & names.keys():
         with _hidden_from(who):
-            projects = seen(who, platform, named)
+            projects = seen(who, platform, names)
         for project in projects:
-            if role is Role.DEVELOPER and "kind" in named and not who.may(role, project):
-                role = role_for(kind_of(named["kind"]))  # the hint must name a role that works
+            if role is Role.DEVELOPER and "kind" in names and not who.may(role, project):
+                role = role_for(kind_of(names["kind"]))  # the hint must name a role that works
             refuse_without(who, role, project)
     elif scope is Scope.EVERYWHERE:
         refuse_without(who, role, EVERYWHERE)
     elif not who.may_somewhere(role):
         raise forbidden(who, role, "any project")
-    return named
+    return names
 
 
 def operation(
@@ -303,16 +307,16 @@ def operation(
     changes: bool | None = None,
     noted: str = "",
 ) -> Callable[[Callable[P, R]], Operation[P, R]]:
-    """Declares an operation; see ``Operation``. By default, only those with GET change nothing."""
-    does = method != "GET" if changes is None else changes
-    return lambda function: Operation(function, method, path, role, scope, does, noted)
+    """Declares an ``Operation``. By default, only GET operations are treated as read-only."""
+    is_write = method != "GET" if changes is None else changes
+    return lambda function: Operation(function, method, path, role, scope, is_write, noted)
 
 
 def operations_in(module_name: str) -> list[AnyOperation]:
-    """The operations that a module declares, or all modules of a package."""
+    """Returns the operations declared in a module, or in all of a package's modules."""
     module = import_module(module_name)
     if hasattr(module, "__path__"):
         children = pkgutil.iter_modules(module.__path__, f"{module_name}.")
         return [each for child in children for each in operations_in(child.name)]
-    named = [each for each in vars(module).values() if isinstance(each, Operation)]
-    return [each for each in named if each.function.__module__ == module_name]
+    operations = [each for each in vars(module).values() if isinstance(each, Operation)]
+    return [each for each in operations if each.function.__module__ == module_name]

@@ -1,4 +1,4 @@
-"""Rows that are sent and received, and work that takes long."""
+"""Operations for uploading and previewing rows, and for managing background work."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tondo.features.reading.preview import preview
 
 
 class SentRows(BaseModel):
-    """Rows as JSON."""
+    """Rows to upload, as JSON objects."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -29,7 +29,7 @@ class SentRows(BaseModel):
 
 @operation("POST", "/rows", Role.VIEWER, Scope.CHOSEN, changes=False)
 def send_rows(platform: Platform, who: Identity, request: SentRows) -> UploadedFile:
-    """Keeps rows as a file for a day, and returns its id."""
+    """Stores rows in a file that is retained for a day, and returns its id."""
     text = orjson.dumps(request.rows)
     return {"file": Desk(platform.home.work).receive(who.name, "rows.json", text)}
 
@@ -41,7 +41,7 @@ def read_rows(
     file: str,
     limit: Annotated[int, Field(ge=1, le=100)] = 100,
 ) -> list[dict[str, Any]]:
-    """The first rows of a file that was sent, or that work has made."""
+    """Returns the first rows of an uploaded file or an operation's output file."""
     path = Desk(platform.home.work).rows(who.name, file)
     columns = preview(data_files([path])[0], Format(), None, limit).columns
     return [
@@ -52,21 +52,21 @@ def read_rows(
 
 @operation("GET", "/work/{work}/state", Role.VIEWER, Scope.CHOSEN)
 def show_work(platform: Platform, who: Identity, work: str) -> WorkState:
-    """Whether work has ended, and its result or progress. Its error, if any, is the answer."""
-    desk = Desk(platform.home.work)
-    progress = desk.progress(who.name, work)
+    """Returns the result or progress of background work, or its error if it failed."""
+    store = Desk(platform.home.work)
+    progress = store.progress(who.name, work)
     try:
-        result = desk.result(who.name, work)
+        result = store.result(who.name, work)
     except TondoError as error:
         mark_recorded(error)  # it is the work's error, not this request's
         raise
-    is_over = result is not None
-    return {"ended": is_over, "result": result, "progress": None if is_over else progress}
+    has_ended = result is not None
+    return {"ended": has_ended, "result": result, "progress": None if has_ended else progress}
 
 
 @operation("DELETE", "/work/{work}", Role.VIEWER, Scope.CHOSEN, changes=False)
 def cancel_work(platform: Platform, who: Identity, work: str) -> CancelledWork:
-    """Cancels work that is running."""
+    """Cancels running background work."""
     if Desk(platform.home.work).cancel(who.name, work):
         try_on_record(platform, "Work", work, "cancel")
     return {"cancelled": work}

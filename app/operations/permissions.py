@@ -1,4 +1,4 @@
-"""What callers may see and do, by their roles in projects."""
+"""Permission checks based on callers' project roles."""
 
 from __future__ import annotations
 
@@ -32,31 +32,31 @@ def refuse_without(identity: Identity, role: Role, project: str) -> None:
         raise no_access(identity, role)
     current = identity.role_in(project)
     assert current is not None
-    what = (
+    message = (
         f"{identity.name} needs the {role.word} role in project {project}, "
         f"but has the {current.word} role"
     )
     if identity.name.startswith(KEY):
-        raise Forbidden(what, f"Ask an owner of {project} for a key with the {role.word} role.")
+        raise Forbidden(message, f"Ask an owner of {project} for a key with the {role.word} role.")
     member = f"{identity.name}: {role.word}"
-    raise Forbidden(what, f'Ask an owner of {project} to add "{member}" to its members.')
+    raise Forbidden(message, f'Ask an owner of {project} to add "{member}" to its members.')
 
 
 def forbidden(identity: Identity, role: Role, where: str) -> Forbidden:
-    """The error for a caller without a role in "all projects", or in ``ANY_PROJECT``."""
+    """Builds the error for a caller who lacks a role in "all projects" or ``ANY_PROJECT``."""
     if role is Role.OPERATOR:
         return Forbidden(f"{identity.name} needs the operator role", "Ask an operator to do this.")
     if where == ANY_PROJECT:
-        what = f"{identity.name} needs the {role.word} role in a project"
-        return Forbidden(what, _how_to_get(identity, role))
-    what = f"{identity.name} needs the {role.word} role in {where}"
-    return Forbidden(what, "Ask an operator to do this.")
+        message = f"{identity.name} needs the {role.word} role in a project"
+        return Forbidden(message, _how_to_get(identity, role))
+    message = f"{identity.name} needs the {role.word} role in {where}"
+    return Forbidden(message, "Ask an operator to do this.")
 
 
 def no_access(identity: Identity, role: Role) -> Forbidden:
-    """The error for a project that is hidden from the caller. It does not name the project."""
-    what = "this refers to a project that you don't have access to"
-    return Forbidden(what, _how_to_get(identity, role))
+    """Builds the error for a project hidden from the caller, without revealing its name."""
+    message = "this refers to a project that you don't have access to"
+    return Forbidden(message, _how_to_get(identity, role))
 
 
 def _how_to_get(identity: Identity, role: Role) -> str:
@@ -66,7 +66,7 @@ def _how_to_get(identity: Identity, role: Role) -> str:
 
 
 def not_found(noun: str, name: str) -> NotFound:
-    """The error both for a name that does not exist and for one that is hidden from the caller.
+    """Builds the error used for both missing and hidden resources.
 
     ``name`` must be what the caller sent, since a stored name can reveal its project.
     """
@@ -85,7 +85,7 @@ def hidden_as(identity: Identity, noun: str, name: str) -> Iterator[None]:
 
 
 def of_caller(platform: Platform, who: Identity) -> Platform:
-    """The installation as a caller sees it, which resolves names in the caller's project.
+    """Returns a view of the platform that resolves names in the caller's project.
 
     A caller with a role in only one project works in that one.
     """
@@ -95,9 +95,9 @@ def of_caller(platform: Platform, who: Identity) -> Platform:
 
 
 def seen(identity: Identity, platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
-    """The projects of the resources in a path. Raises NotFound if one is missing or hidden."""
-    if limited := limited_by_path(platform, identity, path):
-        return limited
+    """Returns the projects of a path's resources. Raises NotFound if any is missing or hidden."""
+    if quota_projects := limited_by_path(platform, identity, path):
+        return quota_projects
     with hidden_as(identity, *subject_of(path)):
         projects = projects_of(platform, path)
         if not all(identity.may(Role.VIEWER, project) for project in projects):
@@ -106,22 +106,22 @@ def seen(identity: Identity, platform: Platform, path: Mapping[str, str]) -> fro
 
 
 def visible_families(platform: Platform, who: Identity) -> Callable[[str], bool]:
-    """A test of whether a caller can see a model family."""
+    """Returns a predicate that checks whether the caller can see a model family."""
     projects = families_in(platform)
     return lambda family: who.may(Role.VIEWER, projects.get(family, ""))
 
 
 def without_names(text: str) -> str:
-    """A message without suggestions, which could include names from other projects."""
+    """Removes suggestions from a message, since they could name other projects' resources."""
     return _SUGGESTIONS.sub("", text)
 
 
 def visible(rows: Iterable[Row], identity: Identity, project: Callable[[Row], str]) -> list[Row]:
-    """The rows of projects that a caller may see."""
+    """Filters rows to the projects that the caller can access."""
     return [row for row in rows if identity.may(Role.VIEWER, project(row))]
 
 
 def check_alias_owner(platform: Platform, who: Identity, spec: DeploymentSpec) -> None:
-    """Raises Forbidden if an alias would move whose family is in a project of others."""
+    """Raises Forbidden if a deployment follows an alias in a family the caller doesn't own."""
     if isinstance(spec.reference, str):
         refuse_without(who, Role.OWNER, families_in(platform).get(spec.family, ""))

@@ -1,4 +1,4 @@
-"""The projects that a request is about, by the arguments in its path."""
+"""Resolves a request's path parameters to the projects that they belong to."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ Subject = Callable[[Platform, Mapping[str, str]], str]
 
 
 def projects_of(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
-    """The projects of all that a path names. Raises NotFound for what does not exist."""
+    """Returns the projects of all resources in a path. Raises NotFound if any is missing."""
     return frozenset(SUBJECTS[name](platform, path) for name in path if name in SUBJECTS)
 
 
 def subject_of(path: Mapping[str, str]) -> tuple[str, str]:
-    """The kind and the name of what a path refers to, for error messages."""
+    """Returns the kind and name of the resource in a path, for error messages."""
     if "kind" in path:
         return kind_of(path["kind"]), path["name"]
     arguments = [name for name in path if name in SUBJECTS]
@@ -31,16 +31,16 @@ def subject_of(path: Mapping[str, str]) -> tuple[str, str]:
 
 
 def families_in(platform: Platform) -> Mapping[str, str]:
-    """The project of each model family."""
+    """Maps each model family to its project."""
     with platform.catalog() as catalog:
         return {each.name: each.project for each in catalog.resources("ModelFamily")}
 
 
 def homes_in(platform: Platform) -> Callable[[str], str]:
-    """Finds the project of a subject of the audit; "" for one that is gone."""
+    """Returns a function that maps an audit subject to its project, or to "" if deleted."""
 
     @cache
-    def home(subject: str) -> str:
+    def find_project(subject: str) -> str:
         kind, _, name = subject.partition("/")
         if kind == MLFLOW:
             return name.partition("/")[0]
@@ -50,25 +50,25 @@ def homes_in(platform: Platform) -> Callable[[str], str]:
             return family_home(platform, subject.partition("@")[0].partition(":")[0])
         return _home(platform, stored.resource)
 
-    return home
+    return find_project
 
 
 def family_home(platform: Platform, family: str) -> str:
-    """The project of a model family; "" for one that was never applied."""
+    """Returns a model family's project, or "" if the family was never applied."""
     with platform.catalog() as catalog:
         stored = catalog.find("ModelFamily", family)
     return "" if stored is None else stored.resource.project
 
 
 def home_of(resource: Resource, families: Mapping[str, str]) -> str:
-    """The project of a resource; that of a run is its model's, if the platform trained it."""
+    """Returns a resource's project. A run without a project inherits its model's."""
     if resource.kind == "Run":
         return resource.project or families.get(resource.spec["model"], "")
     return resource.name if resource.kind == "Project" else resource.project
 
 
 def _home(platform: Platform, resource: Resource) -> str:
-    """The project of a resource, for which few others need to be read."""
+    """Returns a resource's project without loading every model family."""
     model = resource.spec["model"] if resource.kind == "Run" else ""
     return home_of(resource, {model: family_home(platform, model)} if model else {})
 
@@ -78,37 +78,42 @@ def _of(kind: str, argument: str) -> Subject:
 
 
 def _resource(platform: Platform, kind: str, name: str) -> str:
-    """The project of a resource, or that of a deleted one, which can be brought back."""
+    """Returns a resource's project, even after deletion, since it can be restored."""
     with platform.catalog() as catalog:
         stored, events = catalog.find(kind, name), catalog.events(kind, name)
-        was = events[-1].was if events else None
-        resource = was if stored is None and was is not None else catalog.get(kind, name).resource
+        previous = events[-1].was if events else None
+        resource = (
+            previous
+            if stored is None and previous is not None
+            else catalog.get(kind, name).resource
+        )
     return _home(platform, resource)
 
 
 def _view(platform: Platform, name: str) -> str:
-    """Both kinds of view share one namespace."""
+    """Returns the project of a feature view or request view, which share a namespace."""
     with platform.catalog() as catalog:
         has_source = catalog.find("RequestView", name) is None
     return _resource(platform, "FeatureView" if has_source else "RequestView", name)
 
 
 def _family(argument: str) -> Subject:
-    """The project of a model's family; one that was never applied belongs to none."""
+    """Returns a lookup for the project of the model named by a path parameter."""
     return lambda platform, path: family_home(platform, read_reference(path[argument])[0])
 
 
 def called(platform: Platform, path: Mapping[str, str]) -> dict[str, str]:
-    """The stored names of what a path names."""
+    """Resolves the resource names in a path to their stored names."""
     kinds = _KINDS if "kind" not in path else {**_KINDS, "name": kind_of(path["kind"])}
-    named = {name: kind for name, kind in kinds.items() if name in path}
+    path_kinds = {name: kind for name, kind in kinds.items() if name in path}
     return {
-        name: platform.called(kind, path[name].replace(SLASH, "/")) for name, kind in named.items()
+        name: platform.called(kind, path[name].replace(SLASH, "/"))
+        for name, kind in path_kinds.items()
     }
 
 
 SLASH = "%2F"
-"""Stands in paths of the API for the slash of ``project/name``, so it is encoded twice."""
+"""Replaces the slash of ``project/name`` in API paths, so the slash is encoded twice."""
 _KINDS: Mapping[str, str] = {
     "deployment": "Deployment",
     "experiment": "Experiment",
@@ -119,7 +124,7 @@ _KINDS: Mapping[str, str] = {
     "source": "Source",
     "view": VIEW,
 }
-"""What the arguments of paths name, if it belongs to a project."""
+"""The resource kind of each path parameter that names a project resource."""
 
 _NOUNS = {"family": "Model", "other": "Model", "reference": "Model", "service": "Feature service"}
 
@@ -137,4 +142,4 @@ SUBJECTS: Mapping[str, Subject] = {
     "source": _of("Source", "source"),
     "view": lambda platform, path: _view(platform, path["view"]),
 }
-"""Each argument of a path that names something in a project."""
+"""The project lookup function for each path parameter that names a resource."""

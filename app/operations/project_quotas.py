@@ -1,4 +1,4 @@
-"""A quota belongs to the operators, but the members of the projects that it limits can read it."""
+"""Lets project members read the quotas that apply to them, although operators own all quotas."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from tondo.app.installation.compose import Platform
 
 
 def limited_projects(who: Identity, resource: Resource) -> frozenset[str]:
-    """The caller's projects that a resource limits, if it is a quota."""
+    """Returns the caller's projects that a quota applies to; empty for other resources."""
     if resource.kind != "Quota" or EVERYWHERE in who.roles:
         return frozenset()
     return frozenset(each for each in who.roles if fnmatchcase(each, resource.spec["given"]))
 
 
 def limited_by_path(platform: Platform, who: Identity, path: Mapping[str, str]) -> frozenset[str]:
-    """The ``limited_projects`` of the resource that a path of the API names."""
+    """Returns the caller's projects that the quota in an API path applies to."""
     if "name" not in path or kind_of(path["kind"]) != "Quota":
         return frozenset()
     with platform.catalog() as catalog:

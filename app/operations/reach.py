@@ -1,7 +1,7 @@
-"""What a change reaches beyond its own project, and the role that it needs there.
+"""Finds the other projects that a change affects, and the role that it requires in each.
 
-Names are shared by all projects. Without this, a project could read the data of others through
-its own definitions, or act on their models.
+All projects share one namespace. Without these checks, a project could use its own definitions to
+read another project's data or act on its models.
 """
 
 from __future__ import annotations
@@ -27,15 +27,16 @@ Need = tuple[Role, str]
 """A role, and the project in which a change needs it."""
 _ACTING = frozenset({"Rule", "Schedule"})
 _OWNED = frozenset({"Chain", "Deployment", "Experiment", "Project", *_ACTING})
-"""Kinds that only owners change, because they act on production by themselves."""
+"""The kinds that only owners can change, because they affect production directly."""
 
 
 @dataclass(frozen=True)
 class Reach:
-    """The resources before and after a change, the families that have versions, and the tables.
+    """Computes the roles that a change requires across projects.
 
-    ``applied`` are all resources that are or were in the catalog, oldest first. They tell whose
-    data is in a table.
+    ``resources`` covers the state before and after the change, and ``families`` lists the model
+    families that have versions. ``applied`` holds every resource ever applied, oldest first, and
+    determines whose data each table contains.
     """
 
     resources: Collection[Resource]
@@ -44,14 +45,14 @@ class Reach:
     applied: Collection[Resource] = field(default=())
 
     def needs(self, resource: Resource) -> Iterator[Need]:
-        """The roles that a change of this resource needs, its own project first."""
+        """Yields the roles required to change a resource, starting with its own project."""
         is_for_all = resource.kind == "Quota"
         yield role_for(resource.kind), EVERYWHERE if is_for_all else home_of(resource, {})
         yield from self.reading(needs_of(resource))
         for table in tables_read(resource):
-            yield from ((Role.VIEWER, home) for home in self._readable_in(table))
+            yield from ((Role.VIEWER, project) for project in self._readable_in(table))
             if resource.kind == "Source":  # which can also write to it
-                yield from ((Role.DEVELOPER, home) for home in self._readable_in(table))
+                yield from ((Role.DEVELOPER, project) for project in self._readable_in(table))
         if resource.kind in _ACTING:
             yield from self._acted_on(resource)
         elif resource.kind == "Monitor":
@@ -60,72 +61,78 @@ class Reach:
             yield from self._served(DeploymentSpec.model_validate(resource.spec))
         elif resource.kind == "Chain":
             for part in resource.spec["parts"]:
-                yield from ((Role.VIEWER, home) for home in self._models[part["model"]])
+                yield from ((Role.VIEWER, project) for project in self._models[part["model"]])
         elif resource.kind == "Experiment":
             model = ExperimentSpec.model_validate(resource.spec).model
-            yield from ((Role.OWNER, home) for home in self._models[model] or {EVERYWHERE})
-            yield from ((Role.OWNER, home) for home in self._in_layer(resource))
+            yield from ((Role.OWNER, project) for project in self._models[model] or {EVERYWHERE})
+            yield from ((Role.OWNER, project) for project in self._in_layer(resource))
         elif resource.kind == "Source":
-            yield from ((Role.DEVELOPER, home) for home in self._sharing(resource))
+            yield from ((Role.DEVELOPER, project) for project in self._sharing(resource))
 
     def reading(self, addresses: Iterable[str]) -> Iterator[Need]:
-        """The roles that it takes to read resources; what a project shares needs none."""
+        """Yields the roles required to read resources. Shared resources require none."""
         for address in addresses:
-            home = self._homes.get(address)
-            if home is not None and not self._sharing_rules.is_shared(
-                home, address.partition("/")[2]
+            project = self._homes.get(address)
+            if project is not None and not self._sharing_rules.is_shared(
+                project, address.partition("/")[2]
             ):
-                yield Role.VIEWER, home
+                yield Role.VIEWER, project
 
     def _readable_in(self, table: str) -> set[str]:
-        """The projects whose data is in a table.
+        """Returns the projects whose data is in a table.
 
-        A table without an owner counts as all of them. So does a name that the platform may give to
-        a table of any project later.
+        A table without an owner counts as belonging to all projects, as does a name that the
+        platform could later assign to any project's table.
         """
         if table.startswith(LOG_PREFIX):
             names = (table, family_table(table))
-            logs = {home for family, home in self._logs.items() if table_name(family) in names}
+            logs = {
+                project for family, project in self._logs.items() if table_name(family) in names
+            }
             return logs or {EVERYWHERE}
         source_table = table.removesuffix(DEAD_LETTERS)
         storage = f"table {source_table}"
-        homes = set(self._tables[storage])
+        projects = set(self._tables[storage])
         if source_table in self.tables:
-            homes.add(self._last_owner.get(storage, EVERYWHERE))
-        return homes or {EVERYWHERE}
+            projects.add(self._last_owner.get(storage, EVERYWHERE))
+        return projects or {EVERYWHERE}
 
     def _acted_on(self, resource: Resource) -> Iterator[Need]:
-        """A pattern stays within the project. A name that nobody has yet may become another's."""
-        named = named_in(resource)
-        if named is not None and not is_pattern(named[1]):
-            yield Role.OWNER, self._homes.get("/".join(named), EVERYWHERE)
+        """Yields the role required for a rule's or schedule's target.
+
+        Patterns match only within the project. An unused name requires the role everywhere, since
+        any project could claim it later.
+        """
+        target = named_in(resource)
+        if target is not None and not is_pattern(target[1]):
+            yield Role.OWNER, self._homes.get("/".join(target), EVERYWHERE)
 
     def _watched(self, resource: Resource) -> Iterator[Need]:
-        """Whoever watches a model of others could retrain it by a rule of their own."""
-        family = self._homes.get(f"ModelFamily/{resource.spec['family']}", resource.project)
-        if family != resource.project:
-            yield Role.OWNER, family
+        """Requires the owner role to monitor another project's model: a rule could retrain it."""
+        project = self._homes.get(f"ModelFamily/{resource.spec['family']}", resource.project)
+        if project != resource.project:
+            yield Role.OWNER, project
 
     def _served(self, spec: DeploymentSpec) -> Iterator[Need]:
-        yield from ((Role.OWNER, home) for home in self._models[spec.served_as])
-        yield from ((Role.VIEWER, home) for home in self._models[spec.fallback.model])
+        yield from ((Role.OWNER, project) for project in self._models[spec.served_as])
+        yield from ((Role.VIEWER, project) for project in self._models[spec.fallback.model])
         if spec.family in self.families and f"ModelFamily/{spec.family}" not in self._homes:
             yield Role.VIEWER, EVERYWHERE
 
     def _sharing(self, resource: Resource) -> set[str]:
-        """The projects of sources on the same table or stream."""
-        return {home for place in _places(resource) for home in self._tables[place]}
+        """Returns the projects with sources on the same table or stream."""
+        return {project for storage in _places(resource) for project in self._tables[storage]}
 
     def _in_layer(self, experiment: Resource) -> set[str]:
-        """The projects with experiments in the same layer, which compete for its traffic."""
+        """Returns the projects whose experiments compete for traffic in the same layer."""
         return self._layers[experiment.spec.get("layer") or experiment.name]
 
     @cached_property
     def _layers(self) -> defaultdict[str, set[str]]:
         projects = defaultdict[str, set[str]](set)
-        for each in self.resources:
-            if each.kind == "Experiment":
-                projects[each.spec.get("layer") or each.name].add(each.project)
+        for resource in self.resources:
+            if resource.kind == "Experiment":
+                projects[resource.spec.get("layer") or resource.name].add(resource.project)
         return projects
 
     @cached_property
@@ -140,7 +147,7 @@ class Reach:
     def _last_owner(self) -> dict[str, str]:
         """The project of the latest source on each table and stream."""
         sources = (each for each in self.applied if each.kind == "Source")
-        return {place: each.project for each in sources for place in _places(each)}
+        return {storage: each.project for each in sources for storage in _places(each)}
 
     @cached_property
     def _logs(self) -> dict[str, str]:
@@ -151,23 +158,25 @@ class Reach:
     def _models(self) -> defaultdict[str, set[str]]:
         """The projects that serve a model under a public name."""
         projects = defaultdict[str, set[str]](set)
-        for each in self.resources:
-            if each.kind == "Deployment":
-                projects[DeploymentSpec.model_validate(each.spec).served_as].add(each.project)
+        for resource in self.resources:
+            if resource.kind == "Deployment":
+                projects[DeploymentSpec.model_validate(resource.spec).served_as].add(
+                    resource.project
+                )
         return projects
 
     @cached_property
     def _tables(self) -> defaultdict[str, set[str]]:
         projects = defaultdict[str, set[str]](set)
-        for each in self.resources:
-            for place in _places(each) if each.kind == "Source" else ():
-                projects[place].add(each.project)
+        for resource in self.resources:
+            for storage in _places(resource) if resource.kind == "Source" else ():
+                projects[storage].add(resource.project)
         return projects
 
 
 def role_for(kind: str) -> Role:
-    """The role that a change of a resource needs in its own project."""
-    if kind in ("Quota", "Run"):  # a run has the hours that a quota counts, and a gate's decision
+    """Returns the role required to change a resource of this kind in its own project."""
+    if kind in ("Quota", "Run"):  # runs record quota usage and gate decisions
         return Role.OPERATOR
     return Role.OWNER if kind in _OWNED else Role.DEVELOPER
 

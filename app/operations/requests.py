@@ -1,4 +1,4 @@
-"""Parts of requests that the operations of several subjects share."""
+"""Request models and fields shared by several operations."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.features.system.clock import Clock
 
 
 class Written(BaseModel):
-    """How a file is written, where that is not evident; see ``tondo features preview``."""
+    """File format options, for when they cannot be detected; see ``tondo features preview``."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -25,13 +25,13 @@ class Written(BaseModel):
 
     @property
     def format(self) -> Format:
-        """The same for the readers of files. Raises Usage."""
+        """These options as a ``Format`` for the file readers. Raises Usage."""
         with usage():
             return Format(**self.model_dump())
 
 
 Type = Literal["parquet", "csv", "arrow"]
-"""The types of files with results."""
+"""The supported output file types."""
 Definitions = Annotated[
     list[Any],
     Field(max_length=20_000, description="Definitions to use instead of the applied ones."),
@@ -39,7 +39,7 @@ Definitions = Annotated[
 
 
 class Until(BaseModel):
-    """The time up to which data counts, by default now."""
+    """The cutoff time for the data, which defaults to now."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -47,11 +47,11 @@ class Until(BaseModel):
 
 
 def end_of(clock: Clock, until: str | None) -> int:
-    """A time up to which data counts, by default now. Raises Usage."""
+    """Parses a cutoff time as UTC microseconds, defaulting to now. Raises Usage."""
     with usage():
         return clock.now() if until is None else read_moment(until)
 
 
 def optional_moment(text: str | None) -> int | None:
-    """A time as UTC microseconds, or None without one."""
+    """Parses a time as UTC microseconds, or returns None if it is empty."""
     return read_moment(text) if text else None

@@ -1,4 +1,4 @@
-"""Results about files that callers send, and about work in the background."""
+"""Result types for uploads and background work."""
 
 from typing import Any
 

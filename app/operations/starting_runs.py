@@ -1,4 +1,4 @@
-"""Runs that were accepted, but whose job has not put them on record yet."""
+"""Handles runs that were submitted but are not in the catalog yet."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _RUN_ID = re.compile(r"\w[\w.-]*")
 
 
 def check_on_record(platform: Platform, who: Identity, run: str) -> None:
-    """Raises NotFound for such a run, if it belongs to a project that the caller can see.
+    """Raises NotFound if a run that the caller can see was submitted but not yet recorded.
 
     Clients poll a run from the moment they start it. This 404 hides nothing, so unlike the usual
     one it is not a refusal in the audit log.

@@ -1,4 +1,4 @@
-"""Carries out one operation in a process of its own.
+"""Runs one operation in a separate process.
 
 ``python -m tondo.app.operations.worker FOLDER`` reads the request in the folder, and writes the
 progress and the result, or the error, there.
@@ -33,43 +33,43 @@ from tondo.app.operations.results import StartedWork
 from tondo.features.system.progress import Advance
 
 _PAUSE_S = 0.2
-"""Progress is written no more often."""
+"""The minimum interval between progress updates."""
 
 
 def begin(platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any) -> Any:
-    """Runs an operation, or starts one that takes long and returns the id of its ``work``.
+    """Runs an operation, or starts a long-running one and returns its ``work`` id.
 
-    Files are named by the ids under which the caller has sent them.
+    File arguments are the ids of the caller's uploads.
     """
-    desk = Desk(platform.home.work)
+    store = Desk(platform.home.work)
     with operation.errors_on_record(platform, who, arguments):
-        values = {name: _with_files(desk, who, value) for name, value in arguments.items()}
+        values = {name: _with_files(store, who, value) for name, value in arguments.items()}
     if not operation.takes_long:
         return operation.run(platform, who, **values)
-    plain = {name: _plain(value) for name, value in values.items()}
+    json_arguments = {name: _plain(value) for name, value in values.items()}
     request = {
         "module": operation.function.__module__,
         "operation": operation.name,
-        "arguments": plain,
+        "arguments": json_arguments,
         "who": asdict(who),
         "variables": variables_for(submitter_for(platform, who, who.project)),
     }
     with operation.errors_on_record(platform, who, arguments):
-        return StartedWork(work=desk.begin(who.name, platform.home.root, request))
+        return StartedWork(work=store.begin(who.name, platform.home.root, request))
 
 
-def _with_files(desk: Desk, who: Identity, value: Any) -> Any:
-    """The body of a request with the paths of the files that it names by their ids."""
+def _with_files(store: Desk, who: Identity, value: Any) -> Any:
+    """Replaces the upload ids in a request body with file paths."""
     if not isinstance(value, BaseModel):
         return value
     paths: dict[str, Any] = {}
     for name in sent_files(type(value)):
-        sent = getattr(value, name)
-        find = desk.rows if name == ROWS else desk.file
-        if isinstance(sent, list):
-            paths[name] = [str(find(who.name, id)) for id in sent]
-        elif sent:
-            paths[name] = str(find(who.name, sent))
+        file_ids = getattr(value, name)
+        find = store.rows if name == ROWS else store.file
+        if isinstance(file_ids, list):
+            paths[name] = [str(find(who.name, id)) for id in file_ids]
+        elif file_ids:
+            paths[name] = str(find(who.name, file_ids))
     return value.model_copy(update=paths)
 
 
@@ -79,9 +79,9 @@ def _plain(value: Any) -> Any:
 
 
 def main(folder: Path) -> int:
-    """Does what the folder asks for. Returns 0 if it succeeds."""
-    with suppress(OSError):  # only Linux has it
-        Path("/proc/self/oom_score_adj").write_text("1000")  # rather than a replica
+    """Runs the request stored in ``folder``, and returns the exit code."""
+    with suppress(OSError):  # Linux only
+        Path("/proc/self/oom_score_adj").write_text("1000")  # OOM-kill this, not a replica
     request = orjson.loads((folder / REQUEST).read_bytes())
     os.environ.update(request.pop("variables", {}))  # a model's code acts as the caller too
     try:
@@ -96,27 +96,27 @@ def main(folder: Path) -> int:
 def _answer(
     folder: Path, module: str, operation: str, arguments: dict[str, Any], who: Mapping[str, Any]
 ) -> Any:
-    if not module.startswith("tondo."):  # as the control API of an earlier release names it
+    if not module.startswith("tondo."):  # earlier releases sent unqualified module names
         raise Conflict("the platform still runs an earlier release of Tondo", "Run: tondo restart")
-    wanted: AnyOperation = getattr(import_module(module), operation)
+    target: AnyOperation = getattr(import_module(module), operation)
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])
     caller.set(identity)
     current_work.set(folder.name)
     type = next((a["type"] for a in arguments.values() if isinstance(a, dict) and "type" in a), "")
-    for name, part in wanted.signature.parameters.items():
-        if part.annotation is NewFile:
+    for name, parameter in target.signature.parameters.items():
+        if parameter.annotation is NewFile:
             arguments[name] = str(file_place(folder, f"{operation}.{type or 'parquet'}"))
-    for name, part in wanted.parts.items():
-        if is_body(part.annotation):
-            arguments[name] = checked(part.annotation, arguments[name])
-    if wanted.takes_long:
+    for name, parameter in target.parts.items():
+        if is_body(parameter.annotation):
+            arguments[name] = checked(parameter.annotation, arguments[name])
+    if target.takes_long:
         arguments["advance"] = _reporter(folder)
-    return wanted.run(replace(open_platform(), project=STORED), identity, **arguments)
+    return target.run(replace(open_platform(), project=STORED), identity, **arguments)
 
 
 def _reporter(folder: Path) -> Advance:
-    """Writes the progress for those who wait, but not each of thousands of steps."""
+    """Returns a throttled callback that writes progress to ``folder``."""
     latest = -_PAUSE_S
 
     def advance(step: str, done: int, total: int) -> None:

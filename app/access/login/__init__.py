@@ -1,4 +1,4 @@
-"""Signs people at a terminal in to a platform, by the provider that the platform names."""
+"""Signs command-line users in through the platform's identity provider."""
 
 from tondo.app.access.login.sessions import address, bearer, sign_in, sign_out, signed_in
 

@@ -1,4 +1,4 @@
-"""A public client of an OpenID Connect provider, as which people sign in."""
+"""The public OpenID Connect client that signs users in."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _HINT = "Ask an operator to check the platform's settings for single sign-on."
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What a platform asks people to sign in to."""
+    """The OpenID Connect settings that a platform publishes for signing in."""
 
     issuer: str
     client_id: str
@@ -38,47 +38,47 @@ class Tokens:
 
 
 def offer_of(url: str) -> Offer:
-    """How to sign in to a platform. Raises NotFound if it has no single sign-on."""
-    hint = "Give the address of a running platform, such as https://tondo.example.com."
+    """Fetches a platform's sign-on settings. Raises NotFound if it has no single sign-on."""
+    hint = "Pass the URL of a running platform, such as https://tondo.example.com."
     status, body = ask(f"{url}/api/v1/sign-on", hint)
     if status == 404:
         problem = str(body.get("detail") or f"{url} has no single sign-on")
         raise NotFound(problem, str(body.get("hint") or "Use an API key."))
     values = [body.get(name) for name in ("issuer", "clientId", "scopes")]
     if status != 200 or not all(isinstance(value, str) and value for value in values):
-        raise Unavailable(f"{url} does not say how to sign in", hint)
+        raise Unavailable(f"{url} did not return valid sign-on settings", hint)
     issuer, client_id, scopes = map(str, values)
     return Offer(issuer, client_id, scopes, str(body.get("clientSecret") or ""))
 
 
 class Client:
-    """Speaks with the provider of an offer."""
+    """An OpenID Connect client for a platform's identity provider."""
 
     def __init__(self, offer: Offer, clock: Clock) -> None:
         self._offer = offer
-        self._about = discover(offer.issuer)
-        self._check = TokenCheck(offer.issuer, [offer.client_id], clock)
+        self._metadata = discover(offer.issuer)
+        self._verifier = TokenCheck(offer.issuer, [offer.client_id], clock)
 
     @property
     def parameters(self) -> dict[str, str]:
-        """The parameters by which the provider knows the client and what it asks for."""
-        supported = self._about.get("scopes_supported")
+        """The client id and scopes to send in an authorization request."""
+        supported = self._metadata.get("scopes_supported")
         scopes = self._offer.scopes.split()
-        # Some providers refuse this scope, and give refresh tokens without it.
+        # Some providers reject this scope, and issue refresh tokens without it.
         if isinstance(supported, list) and "offline_access" not in supported:
             scopes = [scope for scope in scopes if scope != "offline_access"]
         return {"client_id": self._offer.client_id, "scope": " ".join(scopes)}
 
     def has(self, endpoint: str) -> bool:
-        """Whether the provider has that endpoint."""
-        return bool(self._about.get(endpoint))
+        """Checks whether the provider offers an endpoint."""
+        return bool(self._metadata.get(endpoint))
 
     def address(self, endpoint: str) -> str:
-        """Where an endpoint is. Raises Unavailable if it is missing or not safe to use."""
-        url = str(self._about.get(endpoint, ""))
+        """Returns an endpoint's URL. Raises Unavailable if it is missing or insecure."""
+        url = str(self._metadata.get(endpoint, ""))
         if not is_private(url):
-            what = f"the provider {self._offer.issuer} has no {endpoint} at an https address"
-            raise Unavailable(what, _HINT)
+            message = f"the provider {self._offer.issuer} has no {endpoint} at an https address"
+            raise Unavailable(message, _HINT)
         return url
 
     def post(self, endpoint: str, **form: str) -> Answer:
@@ -89,13 +89,13 @@ class Client:
         return ask(self.address(endpoint), _HINT, client | form)
 
     def tokens(
-        self, answer: Answer, *, nonce: str | None = None, refresh_token: str = ""
+        self, response: Answer, *, nonce: str | None = None, refresh_token: str = ""
     ) -> Tokens:
-        """The tokens in an answer, checked. Raises Unauthorized if it has no valid ones."""
-        status, body = answer
+        """Verifies and returns the tokens in a response. Raises Unauthorized if invalid."""
+        status, body = response
         if status != 200 or not isinstance(body.get("id_token"), str):
             raise refusal(body)
-        claims = self._check.claims(body["id_token"])
+        claims = self._verifier.claims(body["id_token"])
         if nonce is not None and claims.get("nonce") != nonce:
             raise Unauthorized("the token belongs to another sign-in", "Try again.")
         return Tokens(
@@ -107,6 +107,6 @@ class Client:
 
 
 def refusal(body: Mapping[str, Any]) -> Unauthorized:
-    """The error for a refusal, in the provider's words."""
+    """Builds the error for a rejected sign-in, with the provider's reason."""
     reason = body.get("error_description") or body.get("error") or "it sent no token"
     return Unauthorized(f"the provider did not sign you in: {str(reason)[:500]}", _HINT)

@@ -1,8 +1,7 @@
-"""The two ways to sign in: by a browser on this machine, or on any other device.
+"""The browser and device sign-in flows.
 
-A browser sends its answer to a port of this machine: the authorization code flow, with PKCE
-(RFC 7636) over a loopback redirect (RFC 8252). On another device, the user enters a short code: the
-device flow (RFC 8628).
+The browser flow is the authorization code flow with PKCE (RFC 7636) and a loopback redirect (RFC
+8252). In the device flow (RFC 8628), the user enters a short code on another device.
 """
 
 from __future__ import annotations
@@ -27,20 +26,20 @@ from tondo.serving.errors import Unauthorized
 
 _HOST = "127.0.0.1"
 _PATIENCE_SECONDS = 300.0
-_DONE = b"Tondo has received the answer. You can close this page and return to the terminal.\n"
-_STRANGE = b"This is not the answer that Tondo waits for.\n"
+_DONE = b"Sign-in response received. You can close this page and return to the terminal.\n"
+_STRANGE = b"This response does not match the sign-in in progress.\n"
 
 
 def by_browser(client: Client, open_page: Callable[[str], object], port: int = 0) -> Tokens:
-    """Signs in on a page that the user opens; any free port receives the answer by default.
+    """Signs in through a browser, which redirects to ``port`` (default: any free port).
 
-    Raises Unauthorized if the provider refuses, and Unavailable if there is no answer in time.
+    Raises Unauthorized if the provider rejects the sign-in, and Unavailable on timeout.
     """
     import httpx
 
     state, nonce, verifier = (secrets.token_urlsafe(32) for _ in range(3))
     challenge = urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=").decode()
-    with _answers(port, state) as (redirect, answers):
+    with _answers(port, state) as (redirect, callbacks):
         page = httpx.URL(client.address("authorization_endpoint")).copy_merge_params(
             {
                 **client.parameters,
@@ -54,42 +53,42 @@ def by_browser(client: Client, open_page: Callable[[str], object], port: int = 0
         )
         open_page(str(page))
         try:
-            answer = answers.get(timeout=_PATIENCE_SECONDS)
+            callback = callbacks.get(timeout=_PATIENCE_SECONDS)
         except Empty:
-            what = f"no sign-in within {_PATIENCE_SECONDS:.0f} seconds"
-            raise Unavailable(what, "Run the command again.") from None
-    if "code" not in answer:
-        raise refusal(answer)
-    answered = client.post(
+            message = f"sign-in timed out after {_PATIENCE_SECONDS:.0f} seconds"
+            raise Unavailable(message, "Run the command again.") from None
+    if "code" not in callback:
+        raise refusal(callback)
+    response = client.post(
         "token_endpoint",
         grant_type="authorization_code",
-        code=answer["code"],
+        code=callback["code"],
         redirect_uri=redirect,
         code_verifier=verifier,
     )
-    return client.tokens(answered, nonce=nonce)
+    return client.tokens(response, nonce=nonce)
 
 
 @contextmanager
 def _answers(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping[str, str]]]]:
-    """The address for the browser's answer, and the answers with that state."""
-    answers: Queue[Mapping[str, str]] = Queue()
+    """Yields the redirect URL and a queue of the callbacks that match ``state``."""
+    callbacks: Queue[Mapping[str, str]] = Queue()
 
     class Receiver(BaseHTTPRequestHandler):
         timeout = 10
 
         def do_GET(self) -> None:
-            sent = dict(parse_qsl(urlsplit(self.path).query))
-            is_ours = secrets.compare_digest(sent.get("state", "").encode(), state.encode())
+            query = dict(parse_qsl(urlsplit(self.path).query))
+            is_ours = secrets.compare_digest(query.get("state", "").encode(), state.encode())
             self.send_response(200 if is_ours else 400)
             self.send_header("content-type", "text/plain; charset=utf-8")
             self.end_headers()
             self.wfile.write(_DONE if is_ours else _STRANGE)
             if is_ours:
-                answers.put(sent)
+                callbacks.put(query)
 
         def log_message(self, format: str, *arguments: Any) -> None:
-            """Prints nothing: the address of the request has the code in it."""
+            """Disables logging, because the request URL contains the authorization code."""
 
     try:
         server = ThreadingHTTPServer((_HOST, port), Receiver)
@@ -101,7 +100,7 @@ def _answers(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping[str, st
         thread = Thread(target=server.serve_forever, args=(0.05,), daemon=True)
         thread.start()
         try:
-            yield f"http://{_HOST}:{server.server_port}", answers
+            yield f"http://{_HOST}:{server.server_port}", callbacks
         finally:
             server.shutdown()
             thread.join()
@@ -119,32 +118,32 @@ def by_device(
     clock: Clock,
     wait: Callable[[float], object] = time.sleep,
 ) -> Tokens:
-    """Shows where to sign in with which code, and waits until that is done.
+    """Shows a verification URL and code, and polls until the user has signed in.
 
-    Raises Unauthorized if the provider refuses, or the code expires.
+    Raises Unauthorized if the provider rejects the sign-in or the code expires.
     """
-    status, began = client.post(DEVICE_ENDPOINT, **client.parameters)
-    if status != 200 or not began.get("device_code") or not began.get("user_code"):
-        raise refusal(began)
-    show(f"On any device, open {began.get('verification_uri')}")
-    show(f"and enter the code {began['user_code']}")
-    pause = _seconds(began.get("interval"), _USUAL_SECONDS)
-    end = clock.now() + int(_seconds(began.get("expires_in"), _LONGEST) * SECOND)
-    while clock.now() < end:
-        wait(pause)
-        answer = client.post(
-            "token_endpoint", grant_type=_GRANT, device_code=str(began["device_code"])
+    status, grant = client.post(DEVICE_ENDPOINT, **client.parameters)
+    if status != 200 or not grant.get("device_code") or not grant.get("user_code"):
+        raise refusal(grant)
+    show(f"On any device, open {grant.get('verification_uri')}")
+    show(f"and enter the code {grant['user_code']}")
+    interval_s = _seconds(grant.get("interval"), _USUAL_SECONDS)
+    deadline = clock.now() + int(_seconds(grant.get("expires_in"), _LONGEST) * SECOND)
+    while clock.now() < deadline:
+        wait(interval_s)
+        response = client.post(
+            "token_endpoint", grant_type=_GRANT, device_code=str(grant["device_code"])
         )
-        match answer[1].get("error"):
+        match response[1].get("error"):
             case "authorization_pending":
                 pass
             case "slow_down":
-                pause += _USUAL_SECONDS
+                interval_s += _USUAL_SECONDS
             case _:
-                return client.tokens(answer)
+                return client.tokens(response)
     raise Unauthorized("the code was not entered in time", "Run the command again.")
 
 
-def _seconds(value: object, usual: float) -> float:
-    """A number of seconds from the provider, if it is one that makes sense."""
-    return value if isinstance(value, int | float) and 0 < value <= _LONGEST else usual
+def _seconds(value: object, default: float) -> float:
+    """Returns the provider's duration in seconds, or the default if it is out of range."""
+    return value if isinstance(value, int | float) and 0 < value <= _LONGEST else default

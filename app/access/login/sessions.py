@@ -1,4 +1,4 @@
-"""Who is signed in to which platform, in private files in the user's configuration folder."""
+"""Stores sign-in sessions as private files in the user's configuration folder."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ class _Session:
 
 
 def address(url: str) -> str:
-    """The address of a platform in its usual form. Raises BadInput if it is none."""
+    """Normalizes a platform URL. Raises BadInput if it is invalid."""
     import httpx
 
     try:
-        place = httpx.URL(url.strip()).copy_with(query=None, fragment=None)
+        parsed_url = httpx.URL(url.strip()).copy_with(query=None, fragment=None)
     except httpx.InvalidURL as error:
-        raise BadInput(f"{url!r} is not an address: {error}", _EXAMPLE) from None
-    if place.scheme not in ("http", "https") or not place.host or place.userinfo:
-        raise BadInput(f"{url!r} is not the address of a platform", _EXAMPLE)
-    return str(place).rstrip("/")
+        raise BadInput(f"{url!r} is not a valid URL: {error}", _EXAMPLE) from None
+    if parsed_url.scheme not in ("http", "https") or not parsed_url.host or parsed_url.userinfo:
+        raise BadInput(f"{url!r} is not a valid platform URL", _EXAMPLE)
+    return str(parsed_url).rstrip("/")
 
 
 def sign_in(
@@ -49,10 +49,10 @@ def sign_in(
     port: int = 0,
     clock: Clock = _CLOCK,
 ) -> str:
-    """Signs the user in to a platform, and returns their name.
+    """Signs the user in to a platform and returns their name.
 
-    Without ``open_page`` they sign in on another device, if the provider allows it, or open the
-    page that is shown.
+    Without ``open_page``, uses the device flow if the provider supports it, and otherwise shows a
+    URL to open.
     """
     url = address(url)
     offer = offer_of(url)
@@ -72,7 +72,7 @@ def sign_in(
 
 
 def bearer(url: str, clock: Clock = _CLOCK) -> str:
-    """The current token for a platform, renewed if it expires within a minute.
+    """Returns the token for a platform, refreshing it if it expires within a minute.
 
     Raises Unauthorized if the user is not signed in there.
     """
@@ -89,7 +89,7 @@ def bearer(url: str, clock: Clock = _CLOCK) -> str:
 
 
 def sign_out(url: str) -> None:
-    """Forgets the tokens for a platform, after asking the provider to revoke them.
+    """Revokes and deletes the stored tokens for a platform.
 
     Raises NotFound if the user is not signed in there.
     """
@@ -98,7 +98,7 @@ def sign_out(url: str) -> None:
         if not _file(url).exists():
             others = ", ".join(signed_in()) or "no platform"
             raise NotFound(f"you are not signed in to {url}", f"You are signed in to {others}.")
-        with suppress(TondoError):  # without the provider's help, they expire by themselves
+        with suppress(TondoError):  # if revocation fails, the tokens still expire
             session = _read(url)
             client, refresh_token = Client(session.offer, _CLOCK), session.tokens.refresh_token
             if refresh_token and client.has("revocation_endpoint"):
@@ -107,7 +107,7 @@ def sign_out(url: str) -> None:
 
 
 def signed_in() -> list[str]:
-    """The addresses of the platforms that the user is signed in to."""
+    """Returns the URLs of the platforms that the user is signed in to."""
     return sorted(unquote(file.stem) for file in _folder().glob("*.json"))
 
 
@@ -116,9 +116,11 @@ def _renewed(session: _Session, clock: Clock) -> _Session:
     if not refresh_token:
         raise Unauthorized(f"the sign-in to {session.url} has expired", _again(session.url))
     client = Client(session.offer, clock)
-    answer = client.post("token_endpoint", grant_type="refresh_token", refresh_token=refresh_token)
+    response = client.post(
+        "token_endpoint", grant_type="refresh_token", refresh_token=refresh_token
+    )
     try:
-        tokens = client.tokens(answer, refresh_token=refresh_token)
+        tokens = client.tokens(response, refresh_token=refresh_token)
     except Unauthorized as error:
         raise Unauthorized(error.what, _again(session.url)) from None
     return _Session(session.url, session.offer, tokens)
@@ -150,4 +152,4 @@ def _again(url: str) -> str:
     return f"Run: tondo login {url}"
 
 
-_EXAMPLE = "Write it like https://tondo.example.com or http://127.0.0.1:8000."
+_EXAMPLE = "Use a URL such as https://tondo.example.com or http://127.0.0.1:8000."

@@ -6,9 +6,9 @@ from tondo.app.client.session import here
 
 
 def mcp() -> None:
-    """Serve the platform to a coding agent, which starts this command itself.
+    """Run an MCP server for a coding agent.
 
-    It speaks the Model Context Protocol on standard input and output.
+    The agent starts this command and uses the Model Context Protocol on standard input and output.
     """
     from tondo.app.api.agents.server import over_standard_streams
 

@@ -1,4 +1,4 @@
-"""The route of coding agents: all operations as tools, by the Model Context Protocol."""
+"""The Model Context Protocol (MCP) route, which exposes operations to coding agents."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ routes = Routes("Agents")
 
 
 class _Answer(Response):
-    """Lets the protocol's own library read the request and write the response."""
+    """Delegates reading the request and writing the response to the MCP library."""
 
     def __init__(self, run: Run) -> None:
         super().__init__()
@@ -43,9 +43,9 @@ class _Answer(Response):
     responses={202: {"description": "A notification was accepted. There is no body."}},
 )
 def agents(platform: Installed, who: Caller) -> Response:
-    """The operations as tools, by the Model Context Protocol (streamable HTTP)."""
+    """Exposes the operations as Model Context Protocol tools (streamable HTTP)."""
     if is_missing("mcp"):
-        raise Unavailable("this platform has no tools for agents", how_to_install("mcp"))
+        raise Unavailable("MCP support is not installed on this platform", how_to_install("mcp"))
     return _Answer(partial(_run, platform, who))
 
 

@@ -1,4 +1,4 @@
-"""Serves the tools of coding agents by the Model Context Protocol (MCP)."""
+"""The Model Context Protocol (MCP) server for coding agents."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ plan and a text to confirm it: show the plan to the person you work for, then re
 
 
 def over_standard_streams(run: Run) -> None:
-    """Serves the agent that has started this process, until it closes the input."""
-    served = _server(run)
+    """Serves MCP on standard input and output until the agent closes the input."""
+    server = _server(run)
 
     async def serve() -> None:
         async with stdio_server() as (read, write):
-            await served.run(read, write, served.create_initialization_options())
+            await server.run(read, write, server.create_initialization_options())
 
     anyio.run(serve)
 
 
 async def over_http(run: Run, scope: Any, receive: Any, send: Any) -> None:
-    """Answers one request, which needs no session."""
+    """Handles one stateless MCP request."""
     manager = StreamableHTTPSessionManager(_server(run), json_response=True, stateless=True)
     async with manager.run():
         await manager.asgi_app(scope, receive, send)
@@ -44,7 +44,7 @@ async def over_http(run: Run, scope: Any, receive: Any, send: Any) -> None:
 
 @cache
 def _listed() -> list[types.Tool]:
-    """The tools as agents see them; their schemas take a while to make."""
+    """Returns the MCP tool definitions. Cached, because building their schemas is slow."""
     return [
         types.Tool(
             name=tool.name,
@@ -78,12 +78,12 @@ def _server(run: Run) -> Server[Any]:
 
 
 def _answered(run: Run, name: str, arguments: Mapping[str, Any]) -> tuple[str, bool]:
-    """The answer of a tool as JSON, or its error as text, and whether it is one."""
+    """Calls a tool. Returns its JSON result or error message, and whether it failed."""
     interface.set("MCP")  # each call has its own context
     try:
         if name not in TOOLS:
-            raise NotFound(f"there is no tool {name!r}", did_you_mean(name, TOOLS, "tools"))
-        answer = TOOLS[name].answer(run, arguments)
-        return orjson.dumps(answer, default=str, option=orjson.OPT_NON_STR_KEYS).decode(), False
+            raise NotFound(f"tool {name!r} not found", did_you_mean(name, TOOLS, "tools"))
+        result = TOOLS[name].answer(run, arguments)
+        return orjson.dumps(result, default=str, option=orjson.OPT_NON_STR_KEYS).decode(), False
     except TondoError as error:
         return f"{error.what}\n{error.hint}".strip(), True

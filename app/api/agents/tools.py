@@ -1,4 +1,4 @@
-"""Operations as tools of coding agents.
+"""Wraps operations as tools for coding agents.
 
 An agent has the permissions of its API key, or of the user who started it. A change takes two
 calls: the first returns a plan, the second carries it out.
@@ -25,30 +25,30 @@ from tondo.app.operations.results import StartedWork, UploadedFile, WorkState
 from tondo.app.projects import operations as project_operations
 
 Run = Callable[..., Any]
-"""Runs an operation with its arguments, for whoever the agent works for.
+"""Runs an operation on behalf of the agent's user.
 
-One that takes long is begun, and returns the id of its ``work``.
+A long-running operation starts in the background and returns its ``work`` id.
 """
 _PLANNING = ("dry_run", "planned_at")
-"""Fields that the two calls of a change set by themselves."""
+"""Fields that the plan and confirm calls set automatically."""
 _ROWS = "rows"
-"""The field of a request with a file of rows, which agents may also give as they are."""
+"""The request field for a data file. Agents can also pass the rows inline."""
 _PATIENCE_S, _POLL_S = 45.0, 0.3
-"""How long an agent waits for work; many give up after a minute."""
-_LATER = "It is still running. Ask files_show_work for its result."
-_CONFIRM = "Leave it out to see the plan. Then repeat the call with the text from that answer."
+"""How long a call waits for background work. Many agents time out after a minute."""
+_LATER = "The operation is still running. Call files_show_work to get its result."
+_CONFIRM = "Omit to see the plan. Then repeat the call with the confirm value from the response."
 
 
 @dataclass(frozen=True)
 class Tool:
-    """An operation whose arguments are all on one level."""
+    """An operation exposed as an MCP tool, with a flat argument list."""
 
     name: str
     operation: AnyOperation
 
     @cached_property
     def arguments(self) -> type[BaseModel]:
-        """The arguments of the operation, those in its body among them."""
+        """A model of the operation's arguments, including the fields of its request body."""
         fields: dict[str, Any] = {}
         for name, part in self.operation.parts.items():
             if is_body(part.annotation):
@@ -68,7 +68,7 @@ class Tool:
         return create_model(self.name, __config__=config, **fields)
 
     def answer(self, run: Run, arguments: Mapping[str, Any]) -> Any:
-        """What the operation returns, or the plan of a change that was not confirmed."""
+        """Runs the operation, or returns a plan if the call is an unconfirmed change."""
         nested = self._nested(checked(self.arguments, arguments))
         if not self.operation.changes:
             return self._done(run, nested)
@@ -85,23 +85,26 @@ class Tool:
         )
 
     def _done(self, run: Run, arguments: Mapping[str, Any]) -> Any:
-        """What the operation returns. Rows are sent as a file, and those that it makes are read."""
+        """Runs the operation, uploading inline rows and previewing any output rows."""
         body = arguments.get("request")
         if isinstance(body, dict) and _ROWS in self._files and body.get(_ROWS) is not None:
             file = body[_ROWS]
             if isinstance(file, list):
                 upload: UploadedFile = run(files_and_work.send_rows, request={_ROWS: file})
                 file = upload["file"]
-            is_one = not self.operation.reads_many(_ROWS)
-            arguments = {**arguments, "request": {**body, _ROWS: file if is_one else [file]}}
-        answer = run(self.operation, **arguments)
+            is_single_file = not self.operation.reads_many(_ROWS)
+            arguments = {
+                **arguments,
+                "request": {**body, _ROWS: file if is_single_file else [file]},
+            }
+        result = run(self.operation, **arguments)
         if not self.operation.takes_long:
-            return answer
-        started: StartedWork = answer
+            return result
+        started: StartedWork = result
         state: WorkState
-        latest = monotonic() + _PATIENCE_S
+        deadline = monotonic() + _PATIENCE_S
         while not (state := run(files_and_work.show_work, work=started["work"]))["ended"]:
-            if monotonic() >= latest:
+            if monotonic() >= deadline:
                 return RunningToolCall(
                     work=started["work"], progress=state["progress"], next=_LATER
                 )
@@ -119,11 +122,11 @@ class Tool:
 
     @property
     def about(self) -> str:
-        """What the operation does."""
+        """The tool's description, taken from the operation's docstring."""
         return inspect.getdoc(self.operation.function) or ""
 
     def _nested(self, flat: BaseModel) -> dict[str, Any]:
-        """The arguments as the operation takes them."""
+        """Converts flat tool arguments to the operation's nested arguments."""
         return {
             name: flat.model_dump(
                 include={*part.annotation.model_fields, *(flat.model_extra or ())},
@@ -136,7 +139,7 @@ class Tool:
         }
 
     def _plan(self, run: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
-        """What would change, for operations that can tell."""
+        """Returns the planned changes, or an empty dict if the operation has no dry run."""
         if self.operation is project_operations.apply:
             wanted = {n: v for n, v in arguments["wanted"].items() if n in ("resources", "whole")}
             return dict(run(project_operations.plan, wanted=wanted))
@@ -144,7 +147,7 @@ class Tool:
         return {} if trial is None else {"trial": self._done(run, trial)}
 
     def _confirmed(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
-        """The arguments to do what was planned, unless others have changed the same since then."""
+        """Returns the arguments that apply the plan, with a conflict check where supported."""
         if position.isdecimal():
             return self._with_body(arguments, "planned_at", int(position)) or arguments
         return self._with_body(arguments, "dry_run", False) or arguments
@@ -152,7 +155,7 @@ class Tool:
     def _with_body(
         self, arguments: Mapping[str, Any], field: str, value: Any
     ) -> Mapping[str, Any] | None:
-        """The arguments with another field in their body; None if it has no such field."""
+        """Returns the arguments with a body field set, or None if there is no such field."""
         for name, part in self.operation.parts.items():
             if is_body(part.annotation) and field in part.annotation.model_fields:
                 alias = part.annotation.model_fields[field].alias or field

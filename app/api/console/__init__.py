@@ -1,1 +1,1 @@
-"""The console: pages for people who look, over the same handlers and roles as the control API."""
+"""The web console, which shares its handlers and roles with the control API."""

@@ -1,4 +1,4 @@
-"""What people do in the console: sign in and out, give orders, promote."""
+"""Console form handlers for signing in and out, controlling rollouts and promoting models."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ routes = Routes("Console")
 
 
 async def _form(request: Request) -> dict[str, str]:
-    """The fields of a form, which browsers send as in an address."""
+    """Parses a URL-encoded form body."""
     return dict(parse_qsl((await request.body()).decode(errors="replace")))
 
 
@@ -30,7 +30,7 @@ Form = Annotated[dict[str, str], Depends(_form)]
 
 @routes.get("/sign-in")
 def sign_in_page(next: str = "") -> HTMLResponse:
-    """Asks for an API key."""
+    """Renders the sign-in form."""
     return page("sign-in", None, next=next)
 
 
@@ -39,17 +39,17 @@ def sign_in(request: Request, form: Form) -> Response:
     """Opens a session with an API key."""
     refuse_other_sites(request.method, request.headers)
     callers: Callers = request.app.state.callers
-    header, following = f"Bearer {form.get('key', '').strip()}", form.get("next", "")
+    header, next_path = f"Bearer {form.get('key', '').strip()}", form.get("next", "")
     try:
         _ = callers.by_key(header) or callers.by_sign_on(header)
     except TondoError as error:
-        return page("sign-in", None, 401, problem=error.what, next=following)
-    return _opened(request, header, following)
+        return page("sign-in", None, 401, problem=error.what, next=next_path)
+    return _opened(request, header, next_path)
 
 
 @routes.get("/enter")
 def enter(request: Request, ticket: str = "") -> Response:
-    """Opens a session with a ticket of ``tondo console``."""
+    """Opens a session with a ticket from ``tondo console``."""
     header = _sessions(request).redeem(ticket)
     if header is None:
         problem = "The link has expired or was already used. Run tondo console again."
@@ -61,14 +61,14 @@ def enter(request: Request, ticket: str = "") -> Response:
 def sign_out(request: Request) -> Response:
     """Ends the session."""
     _sessions(request).close(request.cookies.get(COOKIE, ""))
-    answer = go("sign-in")
-    answer.delete_cookie(COOKIE, path="/api")
-    return answer
+    response = go("sign-in")
+    response.delete_cookie(COOKIE, path="/api")
+    return response
 
 
 @routes.add("POST", "/deployments/{deployment}", Role.OWNER)
 def order(platform: Installed, who: Caller, deployment: str, form: Form) -> RedirectResponse:
-    """Gives an order to a rollout."""
+    """Pauses, resumes, promotes, aborts or undoes a rollout."""
     order = deployment_operations.Order.model_validate(form)
     deployment_operations.order_rollout(platform, who, deployment, order)
     return go("deployments", deployment)
@@ -76,21 +76,21 @@ def order(platform: Installed, who: Caller, deployment: str, form: Form) -> Redi
 
 @routes.add("POST", "/models/{reference}", Role.OWNER)
 def promote(platform: Installed, reference: str, form: Form) -> RedirectResponse:
-    """Makes a version champion."""
+    """Promotes a model version to champion."""
     version = model_operations.show(platform, reference)
     move = model_operations.Move(version=version["version"], reason=form.get("reason", ""))
     model_operations.promote(platform, version["family"], "champion", move)
     return go("models", reference)
 
 
-def _opened(request: Request, header: str, following: str = "") -> RedirectResponse:
-    """Opens a session, and goes on to the page that was asked for."""
-    is_page = following.startswith(f"{HOME}/") and ".." not in following
-    answer = RedirectResponse(following, 303) if is_page else go()
-    is_private = "https" in (request.url.scheme, request.headers.get("x-forwarded-proto"))
+def _opened(request: Request, header: str, next_path: str = "") -> RedirectResponse:
+    """Opens a session and redirects to the page that was originally requested."""
+    is_page = next_path.startswith(f"{HOME}/") and ".." not in next_path
+    response = RedirectResponse(next_path, 303) if is_page else go()
+    is_https = "https" in (request.url.scheme, request.headers.get("x-forwarded-proto"))
     session = _sessions(request).open(header)
-    answer.set_cookie(COOKIE, session, path="/api", httponly=True, secure=is_private)
-    return answer
+    response.set_cookie(COOKIE, session, path="/api", httponly=True, secure=is_https)
+    return response
 
 
 def _sessions(request: Request) -> Sessions:

@@ -1,4 +1,4 @@
-"""``tondo console``: the platform's pages in the browser."""
+"""``tondo console``: opens the web console."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 
 def console(
     no_browser: Annotated[
-        bool, typer.Option("--no-browser", help="Only print the address, which works once.")
+        bool, typer.Option("--no-browser", help="Only print the single-use sign-in URL.")
     ] = False,
 ) -> None:
-    """Open the console in the browser, signed in."""
+    """Open the web console in a browser and sign in."""
     url = _address()
     say(url)
     if not no_browser:
@@ -26,16 +26,18 @@ def console(
 
 
 def _address() -> str:
-    """An address that opens a session within a minute, for who runs this command."""
+    """Returns a sign-in URL for the current user, valid for one minute."""
     from tondo.app.client.opening import connect
     from tondo.app.errors import Unavailable
     from tondo.app.installation.settings import elsewhere
 
-    place = elsewhere()
-    if place is None:
+    connection = elsewhere()
+    if connection is None:
         cluster, key = platform().cluster(), platform().home.operator_key
         if cluster is None or platform().settings.http.api == "off":
-            raise Unavailable("the control API is not running", "Set http.api to on: tondo up")
-        place = (cluster.http, key.read_text().strip())
-    ticket: ConsoleTicket = connect(*place).ask("POST", "/tickets")
-    return f"{place[0].rstrip('/')}{ticket['path']}"
+            raise Unavailable(
+                "the control API is not running", "Set http.api to on, then run: tondo up"
+            )
+        connection = (cluster.http, key.read_text().strip())
+    ticket: ConsoleTicket = connect(*connection).ask("POST", "/tickets")
+    return f"{connection[0].rstrip('/')}{ticket['path']}"

@@ -1,4 +1,4 @@
-"""The course of a deployment: requests, scores and drift, with its rollouts and alerts marked."""
+"""Request, score and drift charts for a deployment, annotated with rollouts and alerts."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tondo.training.evaluation_page.charts import Chart, Mark
 from tondo.training.package import Bins, load_package
 
 _SHOWN, _CHECKED = DAY, 30 * DAY
-"""How far back the charts go: those of requests, and that of drift."""
+"""The time ranges of the request charts and the drift chart."""
 
 
 def course_of(
@@ -37,12 +37,12 @@ def course_of(
     versions: Iterable[int],
     events: list[ResourceEvent],
 ) -> list[Chart]:
-    """The charts of a deployment that has served these versions lately."""
+    """Builds the charts for a deployment that recently served ``versions``."""
     now = platform.clock.now()
     requests = LevelLedger(platform.home.levels).course(spec.served_as, now - _SHOWN)
     with platform.catalog() as catalog:
         monitors = _monitors(catalog, spec.family)
-    drawn = [
+    charts = [
         *levels(requests, now),
         over_time("Scores", "median", _scores(platform, spec.family, versions, now - _SHOWN)),
         over_time(
@@ -52,19 +52,19 @@ def course_of(
             is_share=True,
         ),
     ]
-    about = {f"Deployment/{name}", *(f"Monitor/{monitor}" for monitor in monitors)}
-    marks = [*_rollouts(events), *_alerts(platform.home, platform.clock, about)]
-    return [_with_marks(chart, marks) for chart in drawn if chart is not None]
+    addresses = {f"Deployment/{name}", *(f"Monitor/{monitor}" for monitor in monitors)}
+    marks = [*_rollouts(events), *_alerts(platform.home, platform.clock, addresses)]
+    return [_with_marks(chart, marks) for chart in charts if chart is not None]
 
 
 def median_of(bins: Bins, counts: Sequence[int]) -> float:
-    """The median of values that were counted in these bins, but not beyond the outer edges."""
+    """Estimates a histogram's median, clamped to the outer bin edges."""
     below = np.cumsum(counts[: len(bins.edges)])
     return float(np.interp(sum(counts) / 2, below, bins.edges))
 
 
 def _scores(platform: Platform, family: str, versions: Iterable[int], since: int) -> Iterator[Line]:
-    """The median score of each version over time, for each part of its answer."""
+    """Yields each version's median score over time, one line per model output."""
     ledger = InputLedger(platform.home.inputs)
     with platform.gallery() as gallery:
         digests = {number: gallery.get(family, number).digest for number in sorted(versions)}
@@ -74,27 +74,27 @@ def _scores(platform: Platform, family: str, versions: Iterable[int], since: int
         except NotFound:
             continue
         spans = ledger.course(digest, since)
-        for part, learned in bins.items():
-            if learned.edges:
-                medians = tuple(_medians(spans, score_name(part), learned))
+        for part, baseline in bins.items():
+            if baseline.edges:
+                medians = tuple(_medians(spans, score_name(part), baseline))
                 yield Line((f"version {number}", part), medians)
 
 
-def _medians(spans: Sequence[Seen], name: str, learned: Bins) -> Iterator[tuple[int, float]]:
+def _medians(spans: Sequence[Seen], name: str, baseline: Bins) -> Iterator[tuple[int, float]]:
     for span in spans:
         if name in span.counts:
-            counts = counted_histogram(histogram_in(learned), span.counts[name].tolist()).counts
+            counts = counted_histogram(histogram_in(baseline), span.counts[name].tolist()).counts
             if any(counts):
-                yield span.start, median_of(learned, counts)
+                yield span.start, median_of(baseline, counts)
 
 
 def _monitors(catalog: Catalog, family: str) -> list[str]:
-    found = [stored.resource for stored in catalog.list("Monitor")]
-    return [each.name for each in found if each.spec["family"] == family]
+    monitors = [stored.resource for stored in catalog.list("Monitor")]
+    return [each.name for each in monitors if each.spec["family"] == family]
 
 
 def _drift(home: Home, monitor: str, since: int) -> Line:
-    """The share of columns that drifted in each check."""
+    """Returns the fraction of columns that drifted in each check."""
     checks = ((read_moment(each["until"]), each) for each in results(home, monitor))
     points = ((at, len(each["drifted"]) / max(1, each["compared"])) for at, each in checks)
     return Line((monitor,), tuple(point for point in points if point[0] >= since))
@@ -106,13 +106,13 @@ def _rollouts(events: Iterable[ResourceEvent]) -> Iterator[Mark]:
             yield Mark(read_moment(event["at"]) / MINUTE, f"{event['from']} → {event['to']}")
 
 
-def _alerts(home: Home, clock: Clock, about: set[str]) -> Iterator[Mark]:
+def _alerts(home: Home, clock: Clock, addresses: set[str]) -> Iterator[Mark]:
     alerts, _ = AlertBook(home.alerts).read(clock.now())
     for alert in alerts:
-        if alert.resource in about:
+        if alert.resource in addresses:
             yield Mark(alert.since / MINUTE, alert.text, "alert")
 
 
 def _with_marks(chart: Chart, marks: Iterable[Mark]) -> Chart:
-    shown = [mark for mark in marks if chart.x.low <= mark.x <= chart.x.high]
-    return replace(chart, marks=shown)
+    visible_marks = [mark for mark in marks if chart.x.low <= mark.x <= chart.x.high]
+    return replace(chart, marks=visible_marks)

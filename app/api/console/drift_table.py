@@ -1,4 +1,4 @@
-"""Arranges what a monitor found over time as a table with a row for each column."""
+"""Builds the table of a monitor's drift history, with one row per column."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class DriftTable(TypedDict):
 
 
 def course_of(results: Sequence[DriftCheck]) -> list[DriftCount]:
-    """The share of columns that drifted in each of the latest checks."""
+    """Returns the numbers of drifted and compared columns in each recent check."""
     return [
         {"until": each["until"], "drifted": len(each["drifted"]), "compared": each["compared"]}
         for each in results[-_CHECKS:]
@@ -56,43 +56,43 @@ def course_of(results: Sequence[DriftCheck]) -> list[DriftCount]:
 
 
 def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
-    """The latest result for a segment, the most drifted columns first, with their earlier ones.
+    """Builds a segment's table of current and past results, most drifted columns first.
 
-    ``strength`` is the difference as a multiple of the one that counts as drift.
+    ``strength`` is the measured difference divided by the drift threshold.
     """
     if not results:
         return {"latest": None, "rows": [], "segments": [], "segment": ""}
-    latest, shown = results[-1], results[-_CHECKS:]
+    latest, recent = results[-1], results[-_CHECKS:]
     earlier: dict[tuple[str, int], ColumnDrift] = {
-        (each["column"], number): each
-        for number, result in enumerate(shown)
-        for each in result["columns"]
-        if each["segment"] == segment
+        (column["column"], number): column
+        for number, result in enumerate(recent)
+        for column in result["columns"]
+        if column["segment"] == segment
     }
     rows: list[DriftRow] = [
         {
-            **each,
-            "strength": _strength(each),
-            "has_psi": _has_psi(each),
+            **column,
+            "strength": _strength(column),
+            "has_psi": _has_psi(column),
             "course": [
                 {
                     "until": result["until"],
-                    "strength": _strength(found),
-                    "has_psi": _has_psi(found),
-                    "psi": found["psi"] if found else None,
-                    "drifted": found is not None and found["drifted"],
+                    "strength": _strength(past_result),
+                    "has_psi": _has_psi(past_result),
+                    "psi": past_result["psi"] if past_result else None,
+                    "drifted": past_result is not None and past_result["drifted"],
                 }
-                for number, result in enumerate(shown)
-                for found in [earlier.get((each["column"], number))]
+                for number, result in enumerate(recent)
+                for past_result in [earlier.get((column["column"], number))]
             ],
         }
-        for each in latest["columns"]
-        if each["segment"] == segment
+        for column in latest["columns"]
+        if column["segment"] == segment
     ]
     return {
         "latest": latest,
         "rows": sorted(rows, key=lambda row: -(row["strength"] or 0.0)),
-        "segments": sorted({each["segment"] for each in latest["columns"]}),
+        "segments": sorted({column["segment"] for column in latest["columns"]}),
         "segment": segment,
     }
 

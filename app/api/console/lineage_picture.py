@@ -1,4 +1,4 @@
-"""Places the things of a lineage graph in columns, and the lines between them."""
+"""Lays out a lineage graph's nodes in columns and draws its edges."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from tondo.app.discovery.results import LineageGraph, LineageLink, LineageNode
 
 _WIDE, _GAP, _HIGH, _MARGIN = 140, 24, 44, 24
-"""The width of a column, the space between two, the height of a line, and that of the titles."""
+"""The column width, column gap, row height and title height, in pixels."""
 _MOST = 40
-"""The things that are drawn in a column."""
+"""The maximum number of nodes drawn in a column."""
 _SWEEPS = 4
 
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """One thing with its place; ``x`` and ``y`` are its left and its middle."""
+    """A positioned node; ``x`` is its left edge and ``y`` its vertical center."""
 
     thing: str
     kind: str
@@ -27,18 +27,18 @@ class Box:
 
     @property
     def place(self) -> str:
-        """What the name begins with: the view of a feature, the source of a column, a project."""
+        """The name's prefix: a feature's view, a column's source, or a project."""
         return self.name.removesuffix(self.label)[:-1]
 
     @property
     def label(self) -> str:
-        """The rest of the name."""
+        """The name without its prefix."""
         return self.name.partition(":" if self.kind == "feature" else ".")[2] or self.name
 
 
 @dataclass(frozen=True, slots=True)
 class Picture:
-    """The boxes and lines of a graph. ``left_out`` counts what has no place in its column."""
+    """A graph's boxes and edges. ``left_out`` counts the nodes that did not fit."""
 
     width: int
     height: int
@@ -50,23 +50,23 @@ class Picture:
 
 
 def picture_of(graph: LineageGraph) -> Picture:
-    """Places what is connected side by side, so that few lines cross."""
+    """Lays out a graph with connected nodes side by side, to reduce edge crossings."""
     columns: defaultdict[int, list[LineageNode]] = defaultdict(list)
-    for each in graph["things"]:
-        columns[each["depth"]].append(each)
+    for node in graph["things"]:
+        columns[node["depth"]].append(node)
     order = [columns[depth] for depth in sorted(columns)]
     _untangle(order, graph["links"])
     rows = min(max(map(len, order)), _MOST)
     boxes = {
-        each["thing"]: Box(
-            each["thing"],
-            each["kind"],
-            each["name"],
+        node["thing"]: Box(
+            node["thing"],
+            node["kind"],
+            node["name"],
             number * (_WIDE + _GAP),
-            _MARGIN + round((place + (rows - min(len(column), _MOST)) / 2 + 0.5) * _HIGH),
+            _MARGIN + round((row + (rows - min(len(column), _MOST)) / 2 + 0.5) * _HIGH),
         )
         for number, column in enumerate(order)
-        for place, each in enumerate(column[:_MOST])
+        for row, node in enumerate(column[:_MOST])
     }
     lines = [
         _line(boxes[link["from"]], boxes[link["to"]])
@@ -79,25 +79,27 @@ def picture_of(graph: LineageGraph) -> Picture:
 
 
 def _untangle(columns: Sequence[list[LineageNode]], links: Sequence[LineageLink]) -> None:
-    """Sorts each column by the mean place of what its things are connected with."""
-    near = defaultdict(list)
+    """Sorts each column's nodes by the mean position of their neighbors."""
+    neighbors = defaultdict(list)
     for link in links:
-        near[link["from"]].append(link["to"])
-        near[link["to"]].append(link["from"])
+        neighbors[link["from"]].append(link["to"])
+        neighbors[link["to"]].append(link["from"])
     for _ in range(_SWEEPS):
         for column in columns:
-            places = {
-                each["thing"]: (place + 0.5) / len(other)
+            positions = {
+                node["thing"]: (row + 0.5) / len(other)
                 for other in columns
                 if other is not column
-                for place, each in enumerate(other)
+                for row, node in enumerate(other)
             }
-            column.sort(key=lambda each: (_mean(near[each["thing"]], places), each["thing"]))
+            column.sort(
+                key=lambda node: (_mean(neighbors[node["thing"]], positions), node["thing"])
+            )
 
 
-def _mean(things: Sequence[str], places: Mapping[str, float]) -> float:
-    known = [places[each] for each in things if each in places]
-    return round(sum(known) / len(known), 6) if known else 0.5
+def _mean(nodes: Sequence[str], positions: Mapping[str, float]) -> float:
+    values = [positions[each] for each in nodes if each in positions]
+    return round(sum(values) / len(values), 6) if values else 0.5
 
 
 def _line(start: Box, end: Box) -> str:

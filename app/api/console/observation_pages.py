@@ -1,4 +1,4 @@
-"""The pages about what happens: metrics, streams, drift, language models, lineage, erasures."""
+"""Console pages for metrics, streams, drift, language models, lineage and erasures."""
 
 from __future__ import annotations
 
@@ -43,59 +43,62 @@ class _StreamSummary(TypedDict):
 
 @routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def metrics(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
-    """The platform's metrics of the last hours."""
+    """Renders the platform's recent metrics."""
     groups = {name: charts_of(request, platform, name, who) for name in known_metrics()}
     return page("metrics", who, groups={name: charts for name, charts in groups.items() if charts})
 
 
 @routes.add("GET", "/streams", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def streams(platform: Installed, who: Caller) -> HTMLResponse:
-    """How every stream is doing."""
+    """Renders the status of every stream."""
     rows = [{**each, **_together(each)} for each in stream_routes.list_streams(platform, who)]
     return page("streams", who, rows=rows)
 
 
 @routes.add("GET", "/streams/{source}", Role.VIEWER, response_class=HTMLResponse)
 def stream(request: Request, platform: Installed, who: Caller, source: str) -> HTMLResponse:
-    """One stream: its partitions, and what was set aside."""
-    found = stream_routes.stream(platform, source)
+    """Renders a stream's partitions and dead letters."""
+    status = stream_routes.stream(platform, source)
     recent: RecentMetrics = request.app.state.metrics
-    drawn = [
+    candidates = [
         over_time(
-            title, unit, _of_stream(recent.lines(name, platform.clock.now()), found["stream"])
+            title, unit, _of_stream(recent.lines(name, platform.clock.now()), status["stream"])
         )
         for name, title, unit in (
-            (_LAG, "Time until an event was online", "seconds"),
+            (_LAG, "Ingestion lag", "seconds"),
             (_BACKLOG, "Waiting events", "events"),
         )
     ]
-    charts = [chart for chart in drawn if chart is not None]
-    return page("stream", who, **found, **_together(found), charts=charts)
+    charts = [chart for chart in candidates if chart is not None]
+    return page("stream", who, **status, **_together(status), charts=charts)
 
 
 @routes.add("GET", "/drift", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def drift(platform: Installed, who: Caller, after: str = "") -> HTMLResponse:
-    """Monitors with their latest result."""
-    stored, following = page_of(platform, who, "Monitor", limit=_PAGE, after=after)
+    """Renders the monitors with their latest results."""
+    stored, cursor = page_of(platform, who, "Monitor", limit=_PAGE, after=after)
     rows = [
-        {**each, "course": course_of(monitoring_routes.drift(platform, each["metadata"]["name"]))}
-        for each in map(document_of, stored)
+        {
+            **document,
+            "course": course_of(monitoring_routes.drift(platform, document["metadata"]["name"])),
+        }
+        for document in map(document_of, stored)
     ]
-    return page("drift", who, rows=rows, next=following)
+    return page("drift", who, rows=rows, next=cursor)
 
 
 @routes.add("GET", "/drift/{monitor}", Role.VIEWER, response_class=HTMLResponse)
 def monitor(platform: Installed, who: Caller, monitor: str, segment: str = "") -> HTMLResponse:
-    """What one monitor found: each feature and the score, by segment and over time."""
+    """Renders a monitor's feature and score drift, by segment and over time."""
     with platform.catalog() as catalog:
-        about = document_of(catalog.get("Monitor", monitor))
-    found = monitoring_routes.drift(platform, monitor)
-    return page("monitor", who, **about, **drift_table(found, segment))
+        document = document_of(catalog.get("Monitor", monitor))
+    checks = monitoring_routes.drift(platform, monitor)
+    return page("monitor", who, **document, **drift_table(checks, segment))
 
 
 @routes.add("GET", "/llm", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def llm(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
-    """Language models: budgets, answers, latencies and findings."""
+    """Renders the gateway's budgets, responses, latencies and policy findings."""
     config, charts = LlmHome.of(platform).config, charts_of(request, platform, _LLM, who)
     if not config.exists():
         return page("llm", who, models=[])
@@ -105,34 +108,34 @@ def llm(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
         describe(load_config(config)),
         llm_operations.spend(platform, who, unlimited=True),
     )
-    used = llm_operations.costs(platform, who)
-    return page("llm", who, models=models, spend=spend, used=used, charts=charts)
+    costs = llm_operations.costs(platform, who)
+    return page("llm", who, models=models, spend=spend, used=costs, charts=charts)
 
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def erasures(platform: Installed, who: Caller) -> HTMLResponse:
-    """All erasures, the latest first."""
+    """Renders all erasures, newest first."""
     return page("erasures", who, rows=erasure_routes.erasures(platform, who))
 
 
 @routes.add("GET", "/erasures/{erasure}", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def proof(platform: Installed, who: Caller, erasure: str) -> HTMLResponse:
-    """The proof of an erasure."""
-    for each in erasure_routes.erasures(platform, who):
-        if each["erasure"] == erasure:
-            return page("proof", who, proof=each)
+    """Renders an erasure's proof."""
+    for record in erasure_routes.erasures(platform, who):
+        if record["erasure"] == erasure:
+            return page("proof", who, proof=record)
     raise NotFound(f"erasure {erasure!r} not found", "Choose one from the list.")
 
 
 @routes.add("GET", "/lineage", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def lineage(platform: Installed, who: Caller, of: str) -> HTMLResponse:
-    """What a thing is made of, and who would notice a change."""
-    found = discovery_routes.lineage(platform, who, of)
-    return page("lineage", who, **found, picture=picture_of(found))
+    """Renders a node's upstream and downstream lineage."""
+    graph = discovery_routes.lineage(platform, who, of)
+    return page("lineage", who, **graph, picture=picture_of(graph))
 
 
 def charts_of(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
-    """The charts of a group of metrics."""
+    """Builds the charts for a metric group."""
     recent: RecentMetrics = request.app.state.metrics
     by = 1 if group == _LLM else 0  # one slow provider must not hide among the others
     metrics = known_metrics()[group]
@@ -141,23 +144,23 @@ def charts_of(request: Request, platform: Platform, group: str, who: Identity) -
 
 
 def _together(stream: StreamedSource) -> _StreamSummary:
-    """The state of a stream: that of its partition which is furthest behind."""
+    """Summarizes a stream's partitions: worst phase, total backlog and highest lag."""
     states = [each["state"] for each in stream["partitions"]]
-    known = [state for state in states if state is not None]
-    if len(known) < len(states):
+    live_states = [state for state in states if state is not None]
+    if len(live_states) < len(states):
         phase = "Silent"
-    elif any(state["failing"] for state in known):
+    elif any(state["failing"] for state in live_states):
         phase = "Failing"
     else:
         phase = "Working"
     return {
         "phase": phase,
-        "waiting": sum(state["backlog_events"] for state in known),
-        "lag": max((state["lag_seconds"] for state in known), default=None),
+        "waiting": sum(state["backlog_events"] for state in live_states),
+        "lag": max((state["lag_seconds"] for state in live_states), default=None),
     }
 
 
 def _of_stream(lines: list[Line], stream: str) -> list[Line]:
-    """The lines of one stream, named by partition."""
-    own = (line for line in lines if line.labels[0] == stream)
-    return [Line((f"partition {line.labels[1]}",), line.points) for line in own]
+    """Returns one stream's lines, labeled by partition."""
+    matches = (line for line in lines if line.labels[0] == stream)
+    return [Line((f"partition {line.labels[1]}",), line.points) for line in matches]

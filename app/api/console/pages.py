@@ -1,4 +1,4 @@
-"""The pages of the console. Their data come from the handlers of the control API."""
+"""The console's main pages, which get their data from the control API's handlers."""
 
 from __future__ import annotations
 
@@ -60,16 +60,16 @@ _EVENTS = 100
 _WORST = 10
 _MODELS = 10
 _CHARTS = 3
-"""As many fit side by side; there are degraded answers only after a failure."""
+"""The number of charts that fit in a row. The degradation chart appears only after a failure."""
 _AUTOMATIC = ("Experiment", "Monitor", "Rule", "Schedule")
 _ORDERS = ("pause", "resume", "promote", "abort", "undo")
 
 
 @routes.add("GET", "", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def home(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
-    """What needs attention, what is promised, and what changed."""
-    is_seen = cache(partial(who.may, Role.VIEWER))  # asked of thousands of deployments
-    levels = [each for each in measured(platform) if is_seen(each.deployment.project)]
+    """Renders the home page: open issues, SLOs and recent changes."""
+    can_view = cache(partial(who.may, Role.VIEWER))  # called for thousands of deployments
+    levels = [each for each in measured(platform) if can_view(each.deployment.project)]
     troubled = (each.data() for each in levels if each.health.state != "ok")
     return page(
         "home",
@@ -86,34 +86,34 @@ def home(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
 
 @routes.add("GET", "/changes", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def changes(platform: Installed, who: Caller) -> HTMLResponse:
-    """Who changed what, the latest first."""
+    """Renders recent changes, newest first."""
     return page("changes", who, changes=_changes(platform, who, _EVENTS))
 
 
 @routes.add("GET", "/deployments", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def deployments(platform: Installed, who: Caller, find: str = "", after: str = "") -> HTMLResponse:
-    """Deployments with their state."""
-    stored, following = page_of(
+    """Renders the deployments with their states."""
+    stored, cursor = page_of(
         platform, who, "Deployment", limit=_PAGE, after=after, named=find.strip()
     )
-    health = unhealthy(platform, [each.resource for each in stored])
+    health = unhealthy(platform, [entry.resource for entry in stored])
     rows = [
         {
-            "name": each.resource.name,
-            "health": health.get(each.resource.name),
-            "project": each.resource.project,
-            "phase": each.status.phase,
-            "version": (pushed := progress_of(each.status).pushed) and pushed.version,
-            "message": getattr(each.status.condition("Ready"), "message", ""),
+            "name": entry.resource.name,
+            "health": health.get(entry.resource.name),
+            "project": entry.resource.project,
+            "phase": entry.status.phase,
+            "version": (pushed := progress_of(entry.status).pushed) and pushed.version,
+            "message": getattr(entry.status.condition("Ready"), "message", ""),
         }
-        for each in stored
+        for entry in stored
     ]
-    return page("deployments", who, rows=rows, find=find, next=following)
+    return page("deployments", who, rows=rows, find=find, next=cursor)
 
 
 @routes.add("GET", "/deployments/{deployment}", Role.VIEWER, response_class=HTMLResponse)
 def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLResponse:
-    """One deployment: its rollout, its orders and its history."""
+    """Renders a deployment's rollout, actions and history."""
     with platform.catalog() as catalog:
         stored = catalog.get("Deployment", deployment)
         events = own_events(who, history_of(catalog, "Deployment", deployment))
@@ -135,29 +135,31 @@ def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLRespons
 
 @routes.add("GET", "/models", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def models(platform: Installed, who: Caller, find: str = "", after: str = "") -> HTMLResponse:
-    """Model versions, by conditions such as ``auc>0.7``."""
+    """Renders the model versions that match conditions such as ``auc>0.7``."""
     rows, problem = list[ModelSearchHit](), ""
     try:
         rows = model_operations.search(platform, who, find.split(), "", after, _PAGE + 1)
     except (BadInput, NotFound) as error:
         problem = str(error.what)
     rows, more = rows[:_PAGE], rows[_PAGE:]
-    following = f"{rows[-1]['family']}:{rows[-1]['version']}" if more else ""
-    return page("models", who, rows=rows, find=find, problem=problem, next=following)
+    cursor = f"{rows[-1]['family']}:{rows[-1]['version']}" if more else ""
+    return page("models", who, rows=rows, find=find, problem=problem, next=cursor)
 
 
 @routes.add("GET", "/models/{reference}", Role.VIEWER, response_class=HTMLResponse)
 def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
-    """One version: its metrics beside the champion's, and where it comes from."""
+    """Renders a model version's lineage, and its metrics next to the champion's."""
     with platform.gallery() as gallery:
         version = on_record(gallery, find_version(gallery, reference))
     family, name = version["family"], f"{version['family']}:{version['version']}"
     against = "" if CHAMPION in version["aliases"] else _champion(platform, family)
     with platform.gallery() as gallery:
         warning = replacement_warning(*(find_version(gallery, n) for n in (name, against or name)))
-    line = model_operations.lineage(platform, name)
+    lineage = model_operations.lineage(platform, name)
     metrics = model_operations.compare(platform, against or name, name)
-    whole = [m for m in metrics if m["metric"].startswith("test.") and "=" not in m["metric"]]
+    test_metrics = [
+        m for m in metrics if m["metric"].startswith("test.") and "=" not in m["metric"]
+    ]
     return page(
         "model",
         who,
@@ -167,9 +169,9 @@ def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
         against=against,
         warning=warning,
         metrics=metrics,
-        first=whole,
-        origin=_origin(line["madeFrom"], version),
-        children=line["parentOf"],
+        first=test_metrics,
+        origin=_origin(lineage["madeFrom"], version),
+        children=lineage["parentOf"],
     )
 
 
@@ -180,18 +182,23 @@ def features(
     text: str = "",
     offset: Annotated[int, Query(ge=0, le=10**9)] = 0,
 ) -> HTMLResponse:
-    """Features, by words."""
-    found = discovery_operations.search_features(platform, who, text, offset=offset, limit=_PAGE)
+    """Renders the features that match the search terms."""
+    results = discovery_operations.search_features(platform, who, text, offset=offset, limit=_PAGE)
     end = offset + _PAGE
-    following = end if found["total"] > end else 0
+    next_offset = end if results["total"] > end else 0
     return page(
-        "features", who, rows=found["features"], total=found["total"], text=text, next=following
+        "features",
+        who,
+        rows=results["features"],
+        total=results["total"],
+        text=text,
+        next=next_offset,
     )
 
 
 @routes.add("GET", "/features/{view}", Role.VIEWER, response_class=HTMLResponse)
 def feature(platform: Installed, who: Caller, view: str) -> HTMLResponse:
-    """One feature view: meanings, distributions, lineage, and who would notice a change."""
+    """Renders a feature view's definitions, distributions, lineage and dependents."""
     description = discovery_routes.show_view(platform, who, view)
     statistics = description["statistics"]["features"] if "statistics" in description else []
     graph = discovery_routes.lineage(platform, who, f"feature/{view}:*")
@@ -208,7 +215,7 @@ def feature(platform: Installed, who: Caller, view: str) -> HTMLResponse:
 
 
 def _set_aside(platform: Platform, who: Identity, source: str) -> list[DeadLetterReason]:
-    """Why rows of a source are no events, for those who may see its values."""
+    """Returns a source's dead letter reasons, if the caller has access to the source."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
     visible = [each.definition for each in resources if who.may(Role.VIEWER, each.project)]
@@ -222,7 +229,7 @@ def _set_aside(platform: Platform, who: Identity, source: str) -> list[DeadLette
 def runs(
     platform: Installed, who: Caller, offset: Annotated[int, Query(ge=0, le=10**9)] = 0
 ) -> HTMLResponse:
-    """Training runs."""
+    """Renders the training runs."""
     end = offset + _PAGE
     rows = list_runs(platform, who, limit=end + 1)
     return page("runs", who, rows=rows[offset:end], next=end if len(rows) > end else 0)
@@ -230,18 +237,18 @@ def runs(
 
 @routes.add("GET", "/automation", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def automation(platform: Installed, who: Caller, after: str = "") -> HTMLResponse:
-    """What the platform does automatically: monitors, rules, schedules and experiments."""
-    stored, following = page_of(platform, who, *_AUTOMATIC, limit=_PAGE, after=after)
+    """Renders the monitors, rules, schedules and experiments."""
+    stored, cursor = page_of(platform, who, *_AUTOMATIC, limit=_PAGE, after=after)
     rows = [
         {**each, "said": [c["message"] for c in each["status"]["conditions"] if c["message"]]}
         for each in map(document_of, stored)
     ]
-    return page("automation", who, rows=rows, next=following)
+    return page("automation", who, rows=rows, next=cursor)
 
 
 @routes.add("GET", "/experiments/{experiment}", Role.VIEWER, response_class=HTMLResponse)
 def experiment(platform: Installed, experiment: str) -> HTMLResponse:
-    """The report of an experiment, with charts."""
+    """Renders an experiment's report, with charts."""
     return HTMLResponse(report_page(experiment_operations.experiment_report(platform, experiment)))
 
 
@@ -254,9 +261,9 @@ def prediction(
     recompute: bool = False,
     model: str = "",
 ) -> HTMLResponse:
-    """Who answered a request, from which features, and what each of them contributed.
+    """Renders a prediction with its model version, features and feature contributions.
 
-    Without an id, the page lists the latest requests to a model, at first to the busiest one.
+    Without an id, lists recent requests to ``model``, which defaults to the busiest model.
     """
     if not id:
         models = _asked(platform, who)
@@ -265,47 +272,52 @@ def prediction(
             seen(who, platform, {"family": model})
         rows = monitoring_routes.latest_predictions(platform, model, _PAGE) if model else []
         return page("prediction", who, id="", models=models, model=model, rows=rows)
-    id, record, found, problem, doubt = id.strip(), None, None, "", ""
+    id, record, explanation, problem, explain_error = id.strip(), None, None, "", ""
     try:
         record = monitoring_routes.prediction_record(platform, who, id, recompute) if id else None
     except TondoError as error:
         problem = error.what
     try:
-        found = deployment_operations.explain_prediction(platform, who, id, of) if record else None
+        explanation = (
+            deployment_operations.explain_prediction(platform, who, id, of) if record else None
+        )
     except TondoError as error:
-        doubt = error.what
+        explain_error = error.what
     return page(
         "prediction",
         who,
         id=id,
         record=record,
-        found=found,
+        found=explanation,
         problem=problem,
-        doubt=doubt,
+        doubt=explain_error,
         is_recomputed=recompute,
     )
 
 
 @routes.get("/live.js", response_class=FileResponse)
 def script() -> FileResponse:
-    """Keeps the pages up to date."""
+    """Serves the script that refreshes pages automatically."""
     return FileResponse(HERE / "live.js", media_type="text/javascript")
 
 
 def _asked(platform: Platform, who: Identity) -> list[str]:
-    """The families that the caller may see, those with the most requests in the last hour first."""
-    asked = LevelLedger(platform.home.levels).lately(RECENT, platform.clock.now())
-    homes, requests = families_in(platform), Counter[str]()
+    """Returns the model families visible to the caller, busiest in the last hour first."""
+    counts = LevelLedger(platform.home.levels).lately(RECENT, platform.clock.now())
+    projects, requests = families_in(platform), Counter[str]()
     with platform.catalog() as catalog:
-        for each in catalog.resources("Deployment"):
-            family, name = each.spec["family"], each.spec.get("model") or each.spec["family"]
-            if who.may(Role.VIEWER, homes.get(family, EVERYWHERE)):
-                requests[family] += asked[name].requests if name in asked else 0
+        for resource in catalog.resources("Deployment"):
+            family, name = (
+                resource.spec["family"],
+                resource.spec.get("model") or resource.spec["family"],
+            )
+            if who.may(Role.VIEWER, projects.get(family, EVERYWHERE)):
+                requests[family] += counts[name].requests if name in counts else 0
     return [family for family, _ in requests.most_common(_MODELS)]
 
 
 def _answers(request: Request, clock: Clock) -> list[Chart]:
-    """How the whole platform has answered lately."""
+    """Builds the charts of recent traffic across the platform."""
     recent: RecentMetrics = request.app.state.metrics
     now = clock.now()
     requests = merged(
@@ -314,27 +326,27 @@ def _answers(request: Request, clock: Clock) -> list[Chart]:
     degraded = merged(
         recent.lines("tondo_degraded_total", now), lambda labels: f"level {labels[0]}"
     )
-    drawn = [
+    charts = [
         over_time("Requests, by status", "per second", requests),
         over_time("Latency", "ms", recent.lines("tondo_request_latency_ms", now)),
-        over_time("Degraded answers", "per second", degraded),
+        over_time("Degraded responses", "per second", degraded),
         over_time("Features read", "per second", recent.lines("tondo_feature_states_total", now)),
     ]
-    return [chart for chart in drawn if chart is not None][:_CHARTS]
+    return [chart for chart in charts if chart is not None][:_CHARTS]
 
 
 def _changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAuditEntry]:
-    """The latest changes in projects that the caller may see, judged by the time of the change."""
+    """Returns recent changes visible to the caller, based on each change's project at the time."""
     home, sees_all = homes_in(platform), who.may(Role.VIEWER, EVERYWHERE)
 
-    def is_seen(row: ProjectAuditEntry) -> bool:
+    def can_view(row: ProjectAuditEntry) -> bool:
         return sees_all or who.may(Role.VIEWER, row["project"] or home(row["subject"]))
 
-    return latest(platform, limit, is_seen)
+    return latest(platform, limit, can_view)
 
 
 def _strain(level: ModelLevels) -> tuple[bool, float, int]:
-    """Sorts failing deployments first, then by error budget, and those hardly asked last."""
+    """Sorts failing deployments first, then by error budget, with low-traffic ones last."""
     left = level.budget_left
     return (
         level.health.state not in ("down", "failing"),
@@ -344,21 +356,21 @@ def _strain(level: ModelLevels) -> tuple[bool, float, int]:
 
 
 def _champion(platform: Platform, family: str) -> str:
-    """The champion of a family as ``FAMILY:VERSION``; empty if it has none."""
+    """Returns a family's champion as ``FAMILY:VERSION``, or "" if it has none."""
     with platform.gallery() as gallery:
         moves = [move for move in gallery.history(family) if move.alias == CHAMPION]
     return f"{family}:{moves[-1].to}" if moves and moves[-1].to else ""
 
 
-def _origin(line: ModelSources, version: ModelRecord) -> dict[str, str]:
-    parameters = ", ".join(f"{n} {v}" for n, v in line["parameters"].items() if n not in ENDS)
-    found = {
-        "run": line["run_id"],
-        "commit": line["commit"],
+def _origin(sources: ModelSources, version: ModelRecord) -> dict[str, str]:
+    parameters = ", ".join(f"{n} {v}" for n, v in sources["parameters"].items() if n not in ENDS)
+    fields = {
+        "run": sources["run_id"],
+        "commit": sources["commit"],
         "parameters": parameters,
-        "training set": line["training_set"],
-        "made from": ", ".join(line["parents"]),
+        "training set": sources["training_set"],
+        "made from": ", ".join(sources["parents"]),
         "service": version["service"],
         "package": version["digest"],
     }
-    return {name: value for name, value in found.items() if value}
+    return {name: value for name, value in fields.items() if value}

@@ -1,4 +1,4 @@
-"""Renders the console's pages. Whatever users have typed stays text."""
+"""Renders console pages, escaping all user input."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ _PAGES = {
     "Serving": {"deployments": "Deployments", "predictions": "Predictions", "metrics": "Metrics"},
     "Models": {
         "models": "Models",
-        "runs": "Trainings",
+        "runs": "Training runs",
         "drift": "Drift",
         "automation": "Automation",
     },
     "Data": {"features": "Features", "streams": "Streams"},
     "Gateway": {"llm": "Language models"},
-    "Records": {"changes": "Changes", "erasures": "Erasures"},
+    "Audit": {"changes": "Changes", "erasures": "Erasures"},
 }
-"""The pages of each group, by their path."""
+"""The navigation menu: page titles by group and path."""
 _PARTS = {"home": "", "lineage": "features", "monitor": "drift", "proof": "erasures"}
-"""The page to which a template belongs, where their names do not say it."""
+"""The menu item to highlight for templates whose names don't match a page."""
 
 
 def page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> HTMLResponse:
-    """A page of the console. ``may(role, project)`` says there what the reader may do."""
+    """Renders a console page. Templates can call ``may(role, project)`` to check permissions."""
     paths = {path for group in _PAGES.values() for path in group}
-    shown = {
+    context = {
         "home": HOME,
         "pages": _PAGES,
         "active": _PARTS.get(name, name if name in paths else f"{name}s"),
@@ -43,17 +43,17 @@ def page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> 
         "may": lambda role, project: who is not None and who.may(Role[role.upper()], project),
         **data,
     }
-    html = template(HERE / f"{name}.html").render(shown)
+    html = template(HERE / f"{name}.html").render(context)
     return HTMLResponse(html, status, {"Cache-Control": "no-store", **_SAFE})
 
 
 def link(*parts: str) -> str:
-    """The path of a page."""
+    """Returns the path of a console page."""
     return "/".join([HOME, *(quote(part, safe="") for part in parts)])
 
 
 def go(*parts: str) -> RedirectResponse:
-    """Sends a browser to a page after a form was handled."""
+    """Redirects to a console page after a form submission."""
     return RedirectResponse(link(*parts), 303)
 
 

@@ -1,4 +1,4 @@
-"""Sessions of browsers, each with the key or token that opened it."""
+"""Browser sessions, each tied to the API key or token that opened it."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ class _Open:
 
 
 class Sessions:
-    """The open sessions, in memory. The key behind one is checked again with each request.
+    """An in-memory session store. A session's key is validated again on every request.
 
-    A ticket opens one session, once: it signs an already identified caller in to the browser.
+    A ticket is a single-use token that lets an authenticated caller open a browser session.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -36,17 +36,17 @@ class Sessions:
         self._tickets: dict[str, _Open] = {}
 
     def ticket(self, authorization: str) -> str:
-        """A text that opens a session within a minute."""
+        """Creates a single-use sign-in ticket that expires after one minute."""
         return self._add(self._tickets, authorization, _TICKET)
 
     def redeem(self, ticket: str) -> str | None:
-        """The header that a ticket stands for; None for one that is unknown, used or too old."""
+        """Consumes a ticket and returns its Authorization header, or None if it is invalid."""
         with self._lock:
-            found = self._tickets.pop(ticket, None)
-        return found.authorization if found and self._clock.now() < found.until else None
+            entry = self._tickets.pop(ticket, None)
+        return entry.authorization if entry and self._clock.now() < entry.until else None
 
     def open(self, authorization: str) -> str:
-        """The id of a new session, for the cookie."""
+        """Opens a session and returns its id for the cookie."""
         return self._add(self._sessions, authorization, _LENGTH)
 
     def close(self, session: str) -> None:
@@ -55,28 +55,30 @@ class Sessions:
             self._sessions.pop(session, None)
 
     def authorization(self, session: str) -> str:
-        """The header of a session; empty if it is not open."""
-        found = self._sessions.get(session)
-        return found.authorization if found and self._clock.now() < found.until else ""
+        """Returns a session's Authorization header, or "" if the session is not open."""
+        entry = self._sessions.get(session)
+        return entry.authorization if entry and self._clock.now() < entry.until else ""
 
-    def _add(self, place: dict[str, _Open], authorization: str, length: int) -> str:
-        name, now = secrets.token_urlsafe(32), self._clock.now()
+    def _add(self, entries: dict[str, _Open], authorization: str, ttl: int) -> str:
+        token, now = secrets.token_urlsafe(32), self._clock.now()
         with self._lock:
-            for old in [key for key, each in place.items() if each.until <= now]:
-                del place[old]
-            while len(place) >= _MOST:
-                del place[next(iter(place))]
-            place[name] = _Open(authorization, now + length)
-        return name
+            for old in [key for key, each in entries.items() if each.until <= now]:
+                del entries[old]
+            while len(entries) >= _MOST:
+                del entries[next(iter(entries))]
+            entries[token] = _Open(authorization, now + ttl)
+        return token
 
 
 def refuse_other_sites(method: str, headers: Mapping[str, str]) -> None:
-    """Raises Forbidden for a change that another site makes a browser ask for.
+    """Raises Forbidden for a cross-site request that changes state (CSRF).
 
-    Browsers say where a request comes from. Without that, it is from a program.
+    Browsers always send origin headers, so a request without them is from a program and is allowed.
     """
     site, origin = headers.get("sec-fetch-site"), headers.get("origin")
     # A proxy can change the host, but not what the browser says about the site.
-    is_own = site == "same-origin" if site else urlsplit(origin or "").netloc == headers.get("host")
-    if method not in ("GET", "HEAD") and (site or origin is not None) and not is_own:
-        raise Forbidden("the request comes from another site", "Use the console's own pages.")
+    is_same_origin = (
+        site == "same-origin" if site else urlsplit(origin or "").netloc == headers.get("host")
+    )
+    if method not in ("GET", "HEAD") and (site or origin is not None) and not is_same_origin:
+        raise Forbidden("the request comes from another site", "Send the request from the console.")

@@ -1,1 +1,1 @@
-"""Results of the routes that belong to no subject."""
+"""Result types for the control API's own routes."""

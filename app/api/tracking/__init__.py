@@ -1,1 +1,1 @@
-"""MLflow's tracking server on the platform: runs of scripts that use MLflow's client."""
+"""Hosts an MLflow tracking server for scripts that use the MLflow client."""

@@ -1,4 +1,4 @@
-"""Decides which requests to MLflow's server are in the audit log, and describes them."""
+"""Selects and describes MLflow requests for the audit log."""
 
 from __future__ import annotations
 
@@ -34,23 +34,23 @@ _NOUNS = {
 }
 _NAMED_BY_PATH = ("artifacts", "logged-models")
 _DETAILS = ("version", "stage", "archive_existing_versions", "new_name", "key", "run_id")
-"""Descriptions, the values of tags and the URLs of sources are left out: they may be secret."""
+"""The audited fields. Descriptions, tag values and source URLs may be secret and are omitted."""
 
 
 def is_read(method: str, path: str) -> bool:
-    """Whether a request changes nothing."""
+    """Checks whether a request is read-only."""
     return method in ("GET", "HEAD") or (method == "POST" and bool(_READS.fullmatch(path)))
 
 
 def is_logging(method: str, path: str) -> bool:
-    """Whether a request only adds to a run, of which the audit log has the end."""
+    """Checks whether a request only logs data to a run. Only the run's completion is audited."""
     return bool(_LOGGING.fullmatch(f"{method} {path}"))
 
 
 def entry_of(
     project: str, method: str, path: str, fields: Mapping[str, Any]
 ) -> tuple[str, str, str, str]:
-    """The kind, name, action and details of a write. The name is ``PROJECT/NOUN/NAME``."""
+    """Returns a write's audit kind, name (``PROJECT/NOUN/NAME``), action and details."""
     route = _ROUTE.fullmatch(path)
     area, rest = (route["area"], route["rest"]) if route else ("server", "")
     fields, verb = dict(fields), "delete" if method == "DELETE" else "set"
@@ -68,21 +68,21 @@ def entry_of(
     elif area == "model-versions":
         name = f"{name}:{fields.pop('version')}" if "version" in fields else name
         action = "register version" if action == "create" else action
-    what = ", ".join(f"{each}={fields[each]}" for each in _DETAILS if fields.get(each))
-    return MLFLOW, f"{project or EVERYWHERE}/{_NOUNS.get(area, area)}/{name}", action, what
+    details = ", ".join(f"{each}={fields[each]}" for each in _DETAILS if fields.get(each))
+    return MLFLOW, f"{project or EVERYWHERE}/{_NOUNS.get(area, area)}/{name}", action, details
 
 
 def note_answer(attempt: Attempt, path: str, status: int, body: bytes) -> None:
-    """Gives an attempt the outcome in MLflow's answer, and the number of a new version."""
-    answer = json_object(body)
+    """Updates an audit attempt with the outcome and any new version in MLflow's response."""
+    response = json_object(body)
     if status >= 300:
-        attempt.outcome, attempt.reason = FAILED, str(answer.get("error_code", f"HTTP {status}"))
-    elif path.endswith("/model-versions/create") and "model_version" in answer:
-        attempt.result = f"version={answer['model_version']['version']}"
+        attempt.outcome, attempt.reason = FAILED, str(response.get("error_code", f"HTTP {status}"))
+    elif path.endswith("/model-versions/create") and "model_version" in response:
+        attempt.result = f"version={response['model_version']['version']}"
 
 
 def json_object(body: bytes) -> dict[str, Any]:
-    """The fields of a JSON object; none for any other body."""
+    """Parses a JSON object, returning an empty dict for any other body."""
     with suppress(ValueError):
         if isinstance(data := orjson.loads(body), dict):
             return data

@@ -7,12 +7,12 @@ import typer
 from tondo.app.client.session import platform
 from tondo.app.terminal.output import note, say
 
-app = typer.Typer(help="MLflow's server, for scripts that use its client.", no_args_is_help=True)
+app = typer.Typer(help="Start and stop the MLflow tracking server.", no_args_is_help=True)
 
 
 @app.command()
 def start() -> None:
-    """Start the server, now and with every `tondo up`. The platform must be running."""
+    """Start the MLflow server now and on every `tondo up`. The platform must be running."""
     from tondo.app.api.tracking.deployment import deploy_mlflow
     from tondo.app.installation.service_switch import start_service
     from tondo.app.installation.services import MLFLOW
@@ -20,16 +20,16 @@ def start() -> None:
     cluster = start_service(platform(), MLFLOW, deploy_mlflow)
     from tondo.app.api.tracking.entrance import PREFIX
 
-    note("Scripts need this address, and a key of `tondo keys create NAME --role developer`:")
+    note("Scripts need this URL and a key from `tondo keys create NAME --role developer`:")
     say(f"export MLFLOW_TRACKING_URI={cluster.http}{PREFIX} MLFLOW_TRACKING_TOKEN=KEY")
 
 
 @app.command()
 def stop() -> None:
-    """Stop the server. Runs and models remain."""
+    """Stop the MLflow server. Runs and models are retained."""
     from tondo.app.api.tracking.deployment import undeploy_mlflow
     from tondo.app.installation.service_switch import stop_service
     from tondo.app.installation.services import MLFLOW
 
     stop_service(platform(), MLFLOW, undeploy_mlflow)
-    say("MLflow's server is stopped")
+    say("MLflow server stopped")

@@ -24,7 +24,7 @@ _FILES = "/api/2.0/mlflow-artifacts"
 async def with_default_experiment(
     scope: Scope, receive: Receive, default_id: Callable[[], Awaitable[str]]
 ) -> tuple[Scope, Receive]:
-    """The request with the workspace's own default experiment wherever it names experiment 0."""
+    """Rewrites experiment id 0 in a request to the workspace's default experiment."""
     if scope["path"].startswith(_FILES):  # uploads are streamed, and name no experiment
         return scope, receive
     query = parse_qsl(scope["query_string"].decode("latin-1"), keep_blank_values=True)
@@ -35,8 +35,8 @@ async def with_default_experiment(
         headers = [pair for pair in scope["headers"] if pair[0] != b"content-length"]
         scope = {**scope, "headers": [*headers, (b"content-length", b"%d" % len(body))]}
     if any(_names_zero({name: value}) for name, value in query):
-        own = await default_id()
-        query = [(name, _replaced({name: value}, own)[name]) for name, value in query]
+        experiment_id = await default_id()
+        query = [(name, _replaced({name: value}, experiment_id)[name]) for name, value in query]
         scope = {**scope, "query_string": urlencode(query).encode()}
 
     async def replay() -> Message:
@@ -49,10 +49,10 @@ def _names_zero(fields: dict[str, Any]) -> bool:
     return _replaced(fields, "") != fields
 
 
-def _replaced(fields: dict[str, Any], own: str) -> dict[str, Any]:
-    def replaced(value: Any) -> Any:
+def _replaced(fields: dict[str, Any], experiment_id: str) -> dict[str, Any]:
+    def replace_id(value: Any) -> Any:
         if isinstance(value, list):
-            return [replaced(each) for each in value]
-        return own if value in _ZERO else value
+            return [replace_id(each) for each in value]
+        return experiment_id if value in _ZERO else value
 
-    return fields | {name: replaced(fields[name]) for name in (_ID, _IDS) if name in fields}
+    return fields | {name: replace_id(fields[name]) for name in (_ID, _IDS) if name in fields}

@@ -1,4 +1,4 @@
-"""The way to MLflow's server: with the platform's keys, and into the workspace of one project."""
+"""The MLflow proxy, which authenticates callers and routes them to their project's workspace."""
 
 from __future__ import annotations
 
@@ -37,24 +37,24 @@ _OFFERED = re.compile(
     r"/api/(3\.0/mlflow/server-info|2\.0/(mlflow-artifacts|mlflow/(artifacts|experiments|"
     r"logged-models|metrics|model-versions|registered-models|runs))(/.*)?)"
 )
-"""MLflow's server has much more, such as secrets and jobs of its own."""
+"""The supported routes. MLflow's other APIs, such as secrets and jobs, are not exposed."""
 _UPDATE = "/api/2.0/mlflow/runs/update"
 _OVER = ("FINISHED", "FAILED", "KILLED")
 _CODES = {401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 404: "ENDPOINT_NOT_FOUND"}
 
 Ended = Callable[[str, dict[str, Any], str], None]
-"""Takes the project of a run that has ended, what MLflow says of it, and its experiment."""
+"""A callback that receives a finished run's project, MLflow data and experiment name."""
 
 
 class Tracking:
-    """An ASGI application that lets ``mlflow`` answer callers with a role in their project."""
+    """An ASGI proxy that forwards authorized requests to the ``mlflow`` application."""
 
     def __init__(
         self, mlflow: App, platform: Platform, callers: Callers, refusals: Refusals, ended: Ended
     ) -> None:
-        self._mlflow, self._callers, self._ended = mlflow, callers, ended
+        self._mlflow, self._callers, self._on_run_end = mlflow, callers, ended
         self._platform, self._refusals = platform, refusals
-        self._made = set[str]()
+        self._workspaces = set[str]()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles one ASGI connection."""
@@ -70,15 +70,15 @@ class Tracking:
             who = await run_in_threadpool(self._identify, headers)
             project = _project_of(who, headers.get(_WORKSPACE, ""))
             if _OFFERED.fullmatch(path) is None:
-                raise NotFound(f"{path} is not supported here", "Use MLflow's own server for it.")
+                raise NotFound(f"{path} is not supported here", "Use a standalone MLflow server.")
             refuse_without(who, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE)
         except TondoError as error:
             if (is_denied := is_denial(error)) or is_write:
                 authorization = headers.get("authorization", "")
                 actor = who.name if who else self._refusals.stranger(authorization)
-                what = f"{scope['method']}: {status_of(error)[1]}"
+                summary = f"{scope['method']}: {status_of(error)[1]}"
                 self._refusals.add(
-                    Refusal(actor, MLFLOW, scope["path"], what, error.what, is_denied)
+                    Refusal(actor, MLFLOW, scope["path"], summary, error.what, is_denied)
                 )
             await _refusal(error)(scope, receive, send)
             return
@@ -110,28 +110,28 @@ class Tracking:
         return self._callers.by_key(authorization) or self._callers.by_sign_on(authorization)
 
     async def _workspace(self, project: str) -> str:
-        """The workspace of a project, which MLflow must know before it is used."""
+        """Returns a project's workspace, creating it in MLflow on first use."""
         name = workspace_of(project)
-        if project and name not in self._made:
-            made = await self._ask("POST", "/api/3.0/mlflow/workspaces", json={"name": name})
-            if "workspace" in made or made.get("error_code") == "RESOURCE_ALREADY_EXISTS":
-                self._made.add(name)
+        if project and name not in self._workspaces:
+            response = await self._ask("POST", "/api/3.0/mlflow/workspaces", json={"name": name})
+            if "workspace" in response or response.get("error_code") == "RESOURCE_ALREADY_EXISTS":
+                self._workspaces.add(name)
         return name
 
     async def _default_experiment(self, project: str) -> str:
-        """The id of a project's default experiment, which is created when it is first needed."""
+        """Returns the id of a project's default experiment, creating it on first use."""
         find = partial(self._told, project, "experiments/get-by-name", experiment_name=NAME)
-        if "experiment" not in (answer := await find()):
+        if "experiment" not in (response := await find()):
             path, headers = (
                 "/api/2.0/mlflow/experiments/create",
                 {_WORKSPACE: workspace_of(project)},
             )
             await self._ask("POST", path, json={"name": NAME}, headers=headers)
-            answer = await find()  # also if another request was faster
-        return str(answer.get("experiment", {}).get("experiment_id", 0))
+            response = await find()  # also works if a concurrent request created it first
+        return str(response.get("experiment", {}).get("experiment_id", 0))
 
     async def _write(self, scope: Scope, receive: Receive, send: Send, project: str) -> None:
-        """Passes a change on once it is in the audit log, and answers once its outcome is."""
+        """Audits and forwards a write. Responds only after its outcome is recorded."""
         request = Request(scope, receive)
         body = await request.body()
         fields = {**request.query_params, **json_object(body)}
@@ -140,14 +140,14 @@ class Tracking:
         async def replay() -> Message:
             return {"type": "http.request", "body": body, "more_body": False}
 
-        def recorded() -> list[Message]:  # in a thread, so it survives a disconnect
+        def audit_and_forward() -> list[Message]:  # in a thread, so it survives a disconnect
             with on_record(self._platform, *entry) as attempt:
                 messages = from_thread.run(self._answer, scope, replay)
                 note_answer(attempt, scope["path"], messages[0]["status"], _body(messages))
             return messages
 
         try:
-            messages = await run_in_threadpool(recorded)
+            messages = await run_in_threadpool(audit_and_forward)
         except TondoError as error:  # the audit log cannot be written
             await _refusal(error)(scope, receive, send)
             return
@@ -157,12 +157,14 @@ class Tracking:
     async def _log(
         self, scope: Scope, receive: Receive, send: Send, project: str, actor: str
     ) -> None:
-        """Passes on what a run logs. Only failures and the end of the run are recorded."""
+        """Forwards a logging request. Only failures and run completion are recorded."""
         messages = await self._answer(scope, receive)
         if (status := messages[0]["status"]) >= 400:
-            what = f"{scope['method']}: {responses.get(status, status)}"
+            summary = f"{scope['method']}: {responses.get(status, status)}"
             reason = str(json_object(_body(messages)).get("error_code", ""))
-            failure = Refusal(actor, MLFLOW, PREFIX + scope["path"], what, reason, is_denied=False)
+            failure = Refusal(
+                actor, MLFLOW, PREFIX + scope["path"], summary, reason, is_denied=False
+            )
             self._refusals.add(failure)
         elif scope["path"] == _UPDATE and status == 200:
             info = orjson.loads(_body(messages))["run_info"]
@@ -172,45 +174,45 @@ class Tracking:
             await send(message)
 
     async def _answer(self, scope: Scope, receive: Receive) -> list[Message]:
-        """MLflow's answer to a request, which has not been sent yet."""
+        """Calls MLflow and returns the buffered response messages."""
         messages = list[Message]()
 
-        async def keep(message: Message) -> None:
+        async def collect(message: Message) -> None:
             messages.append(message)
 
-        await self._mlflow(scope, receive, keep)
+        await self._mlflow(scope, receive, collect)
         return messages
 
     async def _record(self, run_id: str, project: str) -> None:
         run = (await self._told(project, "runs/get", run_id=run_id))["run"]
-        about = {"experiment_id": run["info"]["experiment_id"]}
-        experiment = (await self._told(project, "experiments/get", **about))["experiment"]
-        await run_in_threadpool(self._ended, project, run, experiment["name"])
+        params = {"experiment_id": run["info"]["experiment_id"]}
+        experiment = (await self._told(project, "experiments/get", **params))["experiment"]
+        await run_in_threadpool(self._on_run_end, project, run, experiment["name"])
 
-    async def _told(self, project: str, what: str, **about: str) -> dict[str, Any]:
+    async def _told(self, project: str, endpoint: str, **params: str) -> dict[str, Any]:
         headers = {_WORKSPACE: workspace_of(project)}
-        return await self._ask("GET", f"/api/2.0/mlflow/{what}", params=about, headers=headers)
+        return await self._ask("GET", f"/api/2.0/mlflow/{endpoint}", params=params, headers=headers)
 
     async def _ask(self, method: str, path: str, **request: Any) -> dict[str, Any]:
-        """What MLflow's server answers to a request of our own."""
+        """Sends an internal request to MLflow and returns the JSON response."""
         transport = httpx.ASGITransport(app=self._mlflow)
         async with httpx.AsyncClient(transport=transport, base_url="http://mlflow") as client:
-            answer = await client.request(method, path, **request)
-        data: dict[str, Any] = orjson.loads(answer.content or b"{}")
+            response = await client.request(method, path, **request)
+        data: dict[str, Any] = orjson.loads(response.content or b"{}")
         return data
 
 
-def _project_of(who: Identity, named: str) -> str:
-    """The project that a client names, or the only one in which the caller has a role.
+def _project_of(who: Identity, requested_project: str) -> str:
+    """Returns the requested project, or the caller's only project.
 
     Raises BadInput if there are several.
     """
     projects = sorted(project for project in who.roles if project != EVERYWHERE)
-    if named or not projects:
-        return named
+    if requested_project or not projects:
+        return requested_project
     if len(projects) > 1:
         hint = f"Set MLFLOW_WORKSPACE to one of them: {', '.join(projects)}."
-        raise BadInput("the key is for several projects", hint)
+        raise BadInput("the key has access to several projects", hint)
     return projects[0]
 
 
@@ -219,14 +221,14 @@ def _body(messages: Iterable[Message]) -> bytes:
 
 
 def _sent(scope: Scope, workspace: str) -> list[tuple[bytes, bytes]]:
-    """The headers for MLflow: with the workspace, and without the key."""
+    """Returns the headers to forward, with the workspace added and the API key removed."""
     headers: Iterable[tuple[bytes, bytes]] = scope["headers"]
     others = [(n, v) for n, v in headers if n not in (b"authorization", _WORKSPACE.encode())]
     return [*others, (_WORKSPACE.encode(), workspace.encode())]
 
 
 def _refusal(error: TondoError) -> Callable[[Scope, Receive, Send], Awaitable[None]]:
-    """The answer to a refused request, as MLflow's clients read it."""
+    """Builds an error response in the format that MLflow clients expect."""
     status, _ = status_of(error)
     body = {"error_code": _CODES.get(status, "BAD_REQUEST"), "message": reason_of(error)}
     return Response(orjson.dumps(body), status, media_type="application/json")

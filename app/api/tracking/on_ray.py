@@ -31,14 +31,14 @@ _POLL_S = 0.1
 
 
 class TrackingReplica:
-    """The Serve deployment: one process, where the files are."""
+    """The MLflow Serve deployment: one process, on the node that stores its files."""
 
     def __init__(self, home: str) -> None:
         listen_on_own_address()
         platform = at_home(home)
         mlflow = open_server(platform.home.tracking)
-        ended = partial(record_ended, platform)
-        self._app = Tracking(mlflow, platform, Callers(platform), Refusals(platform), ended)
+        on_run_end = partial(record_ended, platform)
+        self._app = Tracking(mlflow, platform, Callers(platform), Refusals(platform), on_run_end)
 
     def __serve_build_asgi_app__(self) -> object:
         """The application that Serve mounts."""
@@ -46,7 +46,7 @@ class TrackingReplica:
 
 
 def deploy(home: str, timeout_s: float = math.inf) -> None:
-    """Deploys the server or replaces it, and waits until it answers.
+    """Deploys or replaces the MLflow server, and waits until it is ready.
 
     Raises RuntimeError if it fails, or does not start within ``timeout_s``.
     """

@@ -1,4 +1,4 @@
-"""Runs of MLflow's clients among those of the platform, to be searched and compared alike."""
+"""Records MLflow runs in the catalog, so they can be searched and compared like other runs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _log = logging.getLogger("tondo.mlflow")
 
 
 def record_ended(platform: Platform, project: str, run: Mapping[str, Any], experiment: str) -> None:
-    """Writes a run that has ended, under its id and the name of its experiment."""
+    """Records a finished MLflow run under its id and experiment name."""
     info, data = run["info"], run.get("data", {})
     detail = {
         "by": whoami(),
@@ -27,13 +27,13 @@ def record_ended(platform: Platform, project: str, run: Mapping[str, Any], exper
         "metrics": {m["key"]: _number(m["value"]) for m in data.get("metrics", ())},
         "parameters": _pairs(data.get("params", ())),
     }
-    ended = int(info.get("end_time") or info["start_time"]) * MILLISECOND
-    status = run_status(_PHASES[info["status"]], info.get("run_name", ""), ended, detail)
+    ended_at = int(info.get("end_time") or info["start_time"]) * MILLISECOND
+    status = run_status(_PHASES[info["status"]], info.get("run_name", ""), ended_at, detail)
     try:
         with control(platform, "mlflow") as commands:
             record_run(commands, info["run_id"], {"model": experiment}, status, project)
-    except TondoError as error:  # MLflow has it, and the client must not fail
-        _log.error("the run %s of MLflow is not on record: %s", info["run_id"], error)
+    except TondoError as error:  # MLflow has stored the run, so don't fail the request
+        _log.error("failed to record MLflow run %s: %s", info["run_id"], error)
 
 
 def _number(value: float | str) -> float | None:
@@ -41,5 +41,5 @@ def _number(value: float | str) -> float | None:
     return None if isinstance(value, str) else value
 
 
-def _pairs(listed: Iterable[Mapping[str, str]]) -> dict[str, str]:
-    return {each["key"]: each["value"] for each in listed}
+def _pairs(entries: Iterable[Mapping[str, str]]) -> dict[str, str]:
+    return {each["key"]: each["value"] for each in entries}

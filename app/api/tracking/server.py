@@ -1,4 +1,4 @@
-"""MLflow's own server as an application, with its files in the home."""
+"""Wraps the MLflow server as an ASGI application that stores its files in the home."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from tondo.app.api.entrance import App
 _SETTINGS = {
     "MLFLOW_DISABLE_TELEMETRY": "true",
     "MLFLOW_ENABLE_WORKSPACES": "true",
-    "MLFLOW_SERVER_DISABLE_SECURITY_MIDDLEWARE": "true",  # hosts are checked before
+    "MLFLOW_SERVER_DISABLE_SECURITY_MIDDLEWARE": "true",  # the proxy checks hosts
     "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
 }
 
 
 def open_server(folder: Path) -> App:
-    """The server with its database and artifacts in a folder. It is the only one of its process."""
+    """Creates the server, with its database and artifacts in ``folder``. Call once per process."""
     os.environ.update(_SETTINGS)
     from a2wsgi import WSGIMiddleware
     from mlflow.server import app, constants
@@ -31,5 +31,5 @@ def open_server(folder: Path) -> App:
         constants.SERVE_ARTIFACTS_ENV_VAR: "true",
     }
     initialize_backend_stores(database, database, "mlflow-artifacts:/")
-    served: App = WSGIMiddleware(app)
-    return served
+    asgi_app: App = WSGIMiddleware(app)
+    return asgi_app

@@ -1,4 +1,4 @@
-"""Each project has a workspace in MLflow, which keeps its experiments, runs and models apart."""
+"""Maps projects to MLflow workspaces, which isolate their experiments, runs and models."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _RESERVED = frozenset({_OF_NONE, "ajax-api", "api", "static-files", "workspaces"
 
 
 def workspace_of(project: str) -> str:
-    """The workspace of a project, or of those who work in none; MLflow allows few characters."""
+    """Returns a project's workspace name, hashing project names that MLflow would reject."""
     if not project:
         return _OF_NONE
     if _VALID.fullmatch(project) and project not in _RESERVED:

@@ -1,4 +1,4 @@
-"""``tondo audit``: who changed what, and whether the records of it are intact."""
+"""``tondo audit``: shows and verifies the audit log."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.app.terminal.output import Columns, Output, OutputOption, brief, show
 if TYPE_CHECKING:
     from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 
-app = typer.Typer(help="Show who changed what, and check the record.", invoke_without_command=True)
+app = typer.Typer(help="Show and verify the audit log.", invoke_without_command=True)
 
 
 @app.callback()
@@ -23,16 +23,16 @@ def changes(
         str,
         typer.Option(
             metavar="SUBJECT",
-            help="Only changes of KIND, KIND/NAME, FAMILY, FAMILY:VERSION or FAMILY@ALIAS.",
+            help="Only changes to KIND, KIND/NAME, FAMILY, FAMILY:VERSION or FAMILY@ALIAS.",
         ),
     ] = "",
     actor: Annotated[str, typer.Option(help="Only changes by this user.")] = "",
     since: Annotated[
-        str, typer.Option(metavar="TIME", help="Only changes since a time, or in the last 7d.")
+        str, typer.Option(metavar="TIME", help="Only changes since a time or duration, e.g. 7d.")
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """List who changed or tried to change what, and the outcome, oldest first."""
+    """List changes and attempted changes with their outcomes, oldest first."""
     if context.invoked_subcommand is not None:
         return
     with usage():
@@ -46,11 +46,11 @@ def changes(
         "WHAT": lambda row: row["what"],
         "REASON": lambda row: row["reason"],
     }
-    show_list(rows, columns, output, none="There are no such changes.")
+    show_list(rows, columns, output, none="No matching changes.")
 
 
 def action_in(row: AuditLogEntry) -> str:
-    """The action of a row, without the word that its outcome repeats."""
+    """Returns an entry's action without the " failed" suffix, which the outcome already shows."""
     action = row["action"]
     return action.removesuffix(" failed") if "outcome" in row else action
 
@@ -67,4 +67,4 @@ def verify(output: OutputOption = Output.table) -> None:
     }
     show_list(rows, columns, output, none="")
     if any(row["problem"] for row in rows):
-        raise DamagedData("the audit was altered", "Compare it with a backup.")
+        raise DamagedData("the audit log was altered", "Compare it with a backup.")

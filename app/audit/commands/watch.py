@@ -1,4 +1,4 @@
-"""``tondo watch``: follows what happens to resources and model versions."""
+"""``tondo watch``: streams changes to resources and model versions."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def watch(
     since: Annotated[
         str,
         typer.Option(
-            metavar="TOKEN", help="Begin after this change, or with the first one: start."
+            metavar="TOKEN", help="Resume after this token, or pass start for all changes."
         ),
     ] = "now",
     output: OutputOption = Output.table,
@@ -40,7 +40,7 @@ def _line(change: WatchedChange, output: Output) -> str:
         return orjson.dumps(change).decode()
     if output is Output.yaml:
         return as_yaml([change])
-    who, what = change["actor"] or "-", [change["subject"], change["what"], change["reason"]]
+    actor, details = change["actor"] or "-", [change["subject"], change["what"], change["reason"]]
     outcome = "" if change.get("outcome", "done") == "done" else f"[{change['outcome']}]"
-    parts = [brief(change["at"]), who, action_in(change), outcome, *what]
+    parts = [brief(change["at"]), actor, action_in(change), outcome, *details]
     return "  ".join(filter(None, parts))

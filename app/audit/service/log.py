@@ -1,4 +1,4 @@
-"""Who changed which resource or model version and when, and whether the records are intact."""
+"""Queries, follows and verifies the audit logs."""
 
 from __future__ import annotations
 
@@ -53,10 +53,10 @@ _SEEN = r"(\d{1,18})\.(\d{1,18})"
 _TOKEN = re.compile(f"{_SEEN}-{_SEEN}(?:-{_SEEN})?", re.ASCII)
 """Tokens of earlier releases have only two parts."""
 _NOTED = (ACCESS, "Job", KEY, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
-"""The kinds of what is in the record of changes, but not in the catalog."""
+"""The kinds that appear in the audit log but not in the catalog."""
 _POLL_SECONDS = 0.5
 _FURTHEST = 20_000
-"""So many entries of each log are searched for the latest changes."""
+"""The scan depth, in entries per log, beyond which the search for recent changes stops."""
 _RECENT_BYTES = 400 * _FURTHEST
 _HASH_DIGITS = 12
 Read = Callable[..., Sequence[Event | AuditEntry]]
@@ -65,26 +65,26 @@ Read = Callable[..., Sequence[Event | AuditEntry]]
 def changes(
     platform: Platform, of: str = "", actor: str = "", since: str = ""
 ) -> list[AuditLogEntry]:
-    """What people changed or tried to change, each with its ``outcome``, oldest first.
+    """Returns changes and attempted changes, each with its ``outcome``, oldest first.
 
-    ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``;
-    ``since`` a time, or a length of time until now. Raises BadInput for others.
+    ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
+    ``since`` is a time or a duration before now. Raises BadInput if either is invalid.
     """
-    subject, first = _subject(of), _start(since, platform.clock.now())
-    parts = tuple(f"{subject}{mark}" for mark in "/:@")  # of a kind, or of a model family
+    subject, start = _subject(of), _start(since, platform.clock.now())
+    prefixes = tuple(f"{subject}{mark}" for mark in "/:@")  # of a kind, or of a model family
     with platform.catalog() as catalog, platform.gallery() as gallery:
         entries = with_trainers(catalog, cast(Audit, gallery).entries())
-        events = catalog.events(since=first)
+        events = catalog.events(since=start)
         outcomes = later_outcomes(events, catalog.list("Rule"))
-    decided = [of_event(e, outcomes.get(e.position, "")) for e in events if is_decided(e)]
+    event_rows = [of_event(e, outcomes.get(e.position, "")) for e in events if is_decided(e)]
     attempts = map(of_change, joined(recorded_changes(platform)))
-    rows = sorted([*decided, *map(of_entry, entries), *attempts], key=itemgetter(0))
+    rows = sorted([*event_rows, *map(of_entry, entries), *attempts], key=itemgetter(0))
     return [
         {"at": written(at), **row}
         for at, row in rows
-        if at >= first
+        if at >= start
         and actor in ("", row["actor"])
-        and (subject in ("", row["subject"]) or row["subject"].startswith(parts))
+        and (subject in ("", row["subject"]) or row["subject"].startswith(prefixes))
     ]
 
 
@@ -98,10 +98,10 @@ def _start(since: str, now: int) -> int:
 
 
 def _subject(text: str) -> str:
-    """The text with its kind, if it names one, as the catalog writes it."""
+    """Normalizes the kind in a subject filter to the catalog's spelling."""
     kind, slash, name = text.partition("/")
-    if noted := [each for each in _NOTED if kind.lower().removesuffix("s") == each.lower()]:
-        return f"{noted[0]}{slash}{name}"
+    if matches := [each for each in _NOTED if kind.lower().removesuffix("s") == each.lower()]:
+        return f"{matches[0]}{slash}{name}"
     try:
         return f"{kind_of(kind)}{slash}{name}" if kind else ""
     except BadInput:
@@ -111,16 +111,16 @@ def _subject(text: str) -> str:
 
 
 def is_decided(event: Event) -> bool:
-    """Whether somebody made the change; a run only goes on after it was created."""
-    goes_on = event.kind == "Run" and event.action == "update"
-    return event.action not in (PHASE, SEAL, MARK) and not goes_on
+    """Checks whether an event is a deliberate change, rather than progress or bookkeeping."""
+    is_run_update = event.kind == "Run" and event.action == "update"
+    return event.action not in (PHASE, SEAL, MARK) and not is_run_update
 
 
 def verify(platform: Platform) -> list[AuditLogVerification]:
-    """Checks the records of the catalog and the model registry.
+    """Verifies the audit logs of the catalog, the model registry and other changes.
 
-    ``problem`` names the first entry that was changed, removed or added; it is empty if there is
-    none. ``since`` is the time since when changes would be noticed, None for always.
+    ``problem`` names the first entry that was changed, removed or added, and is empty if the log is
+    intact. ``since`` is when tamper detection started, or None if it covers the whole log.
     """
     rows = list[AuditLogVerification]()
     checks = {"catalog": _check_catalog, "models": _check_models}
@@ -133,7 +133,7 @@ def verify(platform: Platform) -> list[AuditLogVerification]:
         except DamagedData as error:
             row["problem"] = error.what
         rows.append(row)
-    problem = "it is missing or truncated"
+    problem = "the log is missing or truncated"
     rows.extend(
         {"log": name, "entries": None, "since": None, "problem": problem}
         for name in lost_records(platform)
@@ -157,13 +157,13 @@ def _check_models(platform: Platform) -> tuple[int, str | None]:
 def _check_others(platform: Platform) -> tuple[int, str | None]:
     verdict = verify_audit(platform.home.changes)
     if not verdict.whole:
-        raise DamagedData(f"the record was changed at entry {verdict.broken_at}")
+        raise DamagedData(f"the audit log was changed at entry {verdict.broken_at}")
     return verdict.records, None
 
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
-    """The last entry of a log that was given: its position, and its time or hash.
+    """A cursor into a log: the last delivered entry's position, and its time or hash.
 
     The time or hash tells whether a token belongs to this log.
     """
@@ -176,56 +176,56 @@ class _Seen:
 
 
 def changes_since(platform: Platform, token: str = START, limit: int = 1_000) -> ChangeFeedPage:
-    """The ``changes`` and attempts that have ended after a token, and the ``next`` token.
+    """Returns up to ``limit`` changes and finished attempts after a token, oldest first.
 
-    The oldest come first, at most ``limit``. Each has a ``token``, after which the others follow.
-    Besides the tokens of earlier changes, there are START and NOW. Raises BadInput for other
-    texts, and Conflict for a token that does not belong to the records of this installation.
+    Each change has a ``token`` to resume from, and the page has a ``next`` token. START and NOW are
+    also valid tokens. Raises BadInput for a malformed token, and Conflict for a token that does not
+    match this installation's logs.
     """
     if limit < 1:
         raise BadInput(f"limit is {limit}, but must be at least 1")
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit = cast(Audit, gallery)
-        seen = _seen(platform.home, catalog, audit, token)
-        resources, models, others = seen
+        cursors = _seen(platform.home, catalog, audit, token)
+        resources, models, others = cursors
         settle(platform)
         lines = list(islice(lines_after(platform.home, others.position), limit))
         entries = with_trainers(catalog, audit.entries(after=models.position, limit=limit))
         last = entries[-1].position if entries else models.position
         events = catalog.events(after=resources.position, limit=limit)
-        # What was recorded while this read comes next time, in its place among the others.
+        # Defer events newer than the first unread registry entry, so the feed stays in order.
         unread = audit.entries(after=last, limit=1)
-    known = takewhile(lambda event: not unread or event.at < unread[0].at, events)
+    ready_events = takewhile(lambda event: not unread or event.at < unread[0].at, events)
     logs = (
-        ((0, _Seen(e.position, e.at), *of_event(e)) for e in known),
+        ((0, _Seen(e.position, e.at), *of_event(e)) for e in ready_events),
         ((1, _Seen(e.position, e.at), *of_entry(e)) for e in entries),
-        ((2, _line_seen(end, hashed), *of_change(change)) for end, hashed, change in lines),
+        ((2, _line_seen(end, digest), *of_change(change)) for end, digest, change in lines),
     )
     changes: list[WatchedChange] = []
     for log, position, at, row in islice(merge(*logs, key=itemgetter(2)), limit):
-        seen[log] = position
+        cursors[log] = position
         if row["action"] not in (SEAL, MARK):
-            changes.append({"token": _token(seen), "at": written(at), **row})
-    return {"changes": changes, "next": _token(seen)}
+            changes.append({"token": _token(cursors), "at": written(at), **row})
+    return {"changes": changes, "next": _token(cursors)}
 
 
-def _token(seen: Sequence[_Seen]) -> str:
-    return "-".join(map(str, seen))
+def _token(cursors: Sequence[_Seen]) -> str:
+    return "-".join(map(str, cursors))
 
 
 def latest(
     platform: Platform, limit: int, is_shown: Callable[[ProjectAuditEntry], bool]
 ) -> list[ProjectAuditEntry]:
-    """The latest decisions of people and rules that are to be shown, the latest first.
+    """Returns the latest changes by users and rules that match ``is_shown``, newest first.
 
-    Each has the ``project`` that its resource was in, or "" if the record does not say.
+    Each entry includes its resource's ``project`` at the time, or "" if that was not recorded.
     """
     keys = [change for change in joined(_recent_changes(platform.home)) if change.kind == KEY]
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        audit, look = cast(Audit, gallery), 2 * limit
+        audit, depth = cast(Audit, gallery), 2 * limit
         while True:
-            events = catalog.events(after=max(0, catalog.position() - look))
-            entries = with_trainers(catalog, audit.entries(after=max(0, audit.position() - look)))
+            events = catalog.events(after=max(0, catalog.position() - depth))
+            entries = with_trainers(catalog, audit.entries(after=max(0, audit.position() - depth)))
             outcomes = later_outcomes(events, catalog.list("Rule"))
             changes = [
                 (*of_event(event, outcomes.get(event.position, "")), event.data.get("project", ""))
@@ -235,76 +235,76 @@ def latest(
             changes += [(*of_change(change), "") for change in keys]
             changes.sort(key=itemgetter(0), reverse=True)
             # Before this time, a log that was not read to its start may have more.
-            starts = [events[0].at] if events and catalog.position() > look else []
-            starts += [entries[0].at] if entries and audit.position() > look else []
-            since = max(starts, default=0) if look <= _FURTHEST else 0
+            starts = [events[0].at] if events and catalog.position() > depth else []
+            starts += [entries[0].at] if entries and audit.position() > depth else []
+            since = max(starts, default=0) if depth <= _FURTHEST else 0
             rows: Iterator[ProjectAuditEntry] = (
                 {"at": written(at), **r, "project": p} for at, r, p in changes if at >= since
             )
-            shown = list(islice(filter(is_shown, rows), limit))
-            if len(shown) == limit or not since:
-                return shown
-            look *= 10
+            matches = list(islice(filter(is_shown, rows), limit))
+            if len(matches) == limit or not since:
+                return matches
+            depth *= 10
 
 
 def _recent_changes(home: Home) -> Iterator[Change]:
-    """The end of the log of other changes. The console reads it every few seconds."""
+    """Reads only the tail of the change log, since the console polls it every few seconds."""
     start = _line_before(home, max(_line_before(home).position - _RECENT_BYTES, 0))
     return (change for _, _, change in lines_after(home, start.position))
 
 
 def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
-    """Gives each change after a token, as soon as it happens; does not end."""
+    """Yields each change after a token as it happens, indefinitely."""
     while True:
-        news = changes_since(platform, token)
-        yield from news["changes"]
-        if news["next"] == token:
+        page = changes_since(platform, token)
+        yield from page["changes"]
+        if page["next"] == token:
             time.sleep(_POLL_SECONDS)
-        token = news["next"]
+        token = page["next"]
 
 
 def _seen(home: Home, catalog: Catalog, audit: Audit, token: str) -> list[_Seen]:
-    """What a token says was seen of the catalog, the model registry and the other changes."""
+    """Parses a token into cursors for the catalog, the model registry and the change log."""
     if token == START:
         return [_Seen(), _Seen(), _Seen()]
     if token == NOW:
-        latest = _at(catalog.events, catalog.position()), _at(audit.entries, audit.position())
-        return [latest[0] or _Seen(), latest[1] or _Seen(), _line_before(home)]
+        ends = _at(catalog.events, catalog.position()), _at(audit.entries, audit.position())
+        return [ends[0] or _Seen(), ends[1] or _Seen(), _line_before(home)]
     parts = _TOKEN.fullmatch(token)
     if parts is None:
         raise BadInput(
             f"{token!r} is not a token",
-            f"Use one that was given with a change, or {START} or {NOW}.",
+            f"Pass the token of an earlier change, or {START} or {NOW}.",
         )
     resources, models = _Seen(int(parts[1]), int(parts[2])), _Seen(int(parts[3]), int(parts[4]))
-    read = _at(catalog.events, resources.position), _at(audit.entries, models.position)
+    actual = _at(catalog.events, resources.position), _at(audit.entries, models.position)
     others = _Seen(int(parts[5]), int(parts[6])) if parts[5] else _line_before(home)
-    if (resources, models) != read or others != _line_before(home, others.position):
+    if (resources, models) != actual or others != _line_before(home, others.position):
         raise Conflict(
-            "the token belongs to another installation, or to records that are gone",
-            f"Read the present state, and continue with the token {NOW}; {START} gives everything.",
+            "the token belongs to another installation, or to entries that no longer exist",
+            f"Reload the current state and continue with the token {NOW}, or replay from {START}.",
         )
     return [resources, models, others]
 
 
 def _line_before(home: Home, position: int | None = None) -> _Seen:
-    """The last line of the other changes, or the last that ends at or before a byte position."""
+    """Returns the cursor of the change log's last line, optionally up to a byte position."""
     try:
         file = home.changes.open("rb")
     except FileNotFoundError:
         return _Seen()
     with file:
         size = os.fstat(file.fileno()).st_size
-        hashed, end = last_line(file.fileno(), size if position is None else min(position, size))
-    return _line_seen(end, hashed)
+        digest, end = last_line(file.fileno(), size if position is None else min(position, size))
+    return _line_seen(end, digest)
 
 
-def _line_seen(end: int, hashed: str) -> _Seen:
-    return _Seen(end, int(hashed[:_HASH_DIGITS], 16))
+def _line_seen(end: int, digest: str) -> _Seen:
+    return _Seen(end, int(digest[:_HASH_DIGITS], 16))
 
 
 def _at(read: Read, position: int) -> _Seen | None:
-    """A position of a log with the time of the entry there, None if there is no such entry."""
+    """Returns the cursor for a log position, or None if there is no entry there."""
     if position == 0:
         return _Seen()
     entries = read(after=position - 1, limit=1)

@@ -1,4 +1,4 @@
-"""Marks in the catalog how far the other records reach, so that none disappears unnoticed."""
+"""Checkpoints audit log files in the catalog, so that deletion or truncation is detected."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from tondo.app.installation.home import Home
 from tondo.genai_gateway.records.chain import last_line
 
 MARK = "mark"
-"""The action of such an event."""
+"""The action of a checkpoint event."""
 _RECORDS = "records"
 
 
 def mark_records(platform: Platform) -> None:
-    """Writes for each file where its last line ends, and the hash of that."""
+    """Records each audit log file's end offset and last hash in the catalog."""
     ends = {name: _end(platform.home.root / name) for name in _names(platform.home)}
     note = {"kind": PLATFORM, "name": _RECORDS, "action": MARK, "what": orjson.dumps(ends).decode()}
     with control(platform, "tondo up") as commands:
@@ -28,13 +28,13 @@ def mark_records(platform: Platform) -> None:
 
 
 def lost_records(platform: Platform) -> Iterator[str]:
-    """The files that are gone, or have lost lines, since the latest mark."""
+    """Yields the files that were deleted or truncated since the last checkpoint."""
     with platform.catalog() as catalog:
         marks = [event for event in catalog.events(PLATFORM, _RECORDS) if event.action == MARK]
     ends = orjson.loads(marks[-1].data["order"]) if marks else {}
-    for name, (end, hashed) in ends.items():
+    for name, (end, digest) in ends.items():
         path = platform.home.root / name
-        if not path.exists() or _end(path, end) != (end, hashed):
+        if not path.exists() or _end(path, end) != (end, digest):
             yield name
 
 
@@ -45,10 +45,10 @@ def _names(home: Home) -> list[str]:
 
 
 def _end(path: Path, size: int | None = None) -> tuple[int, str]:
-    """Where the last line within ``size`` bytes ends, and its hash."""
+    """Returns the end offset and hash of the last line within ``size`` bytes."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        hashed, end = last_line(descriptor, size)
-        return end, hashed
+        digest, end = last_line(descriptor, size)
+        return end, digest
     finally:
         os.close(descriptor)

@@ -1,4 +1,4 @@
-"""Brings the requests that a replica has refused into the audit log, from any node."""
+"""Sends a replica's rejected requests to the audit log, from any node."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from tondo.serving.refusals import Refusal
 
 
 def send_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
-    """Records refusals here, or in a task on the node with the home if this one has only copies."""
+    """Records rejected requests, using a task on the home's node if this node has only a copy."""
     if not platform.home.copied.exists():
         record_refusals(platform, refusals)
         return
     import ray
 
     task = ray.remote(_record_at_home).options(num_cpus=0, **beside(platform.home))
-    # No timeout: a task that was given up could still run, and the retry would count twice.
+    # No timeout: an abandoned task could still run, and the retry would count twice.
     ray.get(task.remote(str(platform.home.root), dict(refusals)))
 
 

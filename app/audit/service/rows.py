@@ -35,7 +35,7 @@ _KEY = "Key"
 
 
 def of_event(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
-    """The time (UTC µs) and row of a catalog event; ``outcome`` comes from later ones."""
+    """Returns a catalog event's time (UTC µs) and row. ``outcome`` comes from later events."""
     what = event.data.get("order", f"generation {event.generation}")
     if event.action == PHASE:
         what = f"{event.data['from'] or 'none'} -> {event.data['to']}"
@@ -45,7 +45,7 @@ def of_event(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
 
 
 def of_entry(entry: AuditEntry) -> tuple[int, AuditedAction]:
-    """The time (UTC µs) and row of a change in the model registry."""
+    """Returns a model registry entry's time (UTC µs) and row."""
     data, subject = entry.data, entry.subject
     what = f"run {data['run']}" if data.get("run") else ""
     if "alias" in data:
@@ -57,22 +57,22 @@ def of_entry(entry: AuditEntry) -> tuple[int, AuditedAction]:
 
 
 def with_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[AuditEntry]:
-    """The entries, with whoever started its run as the actor of each new version.
+    """Attributes each new model version to the user who started its training run.
 
     The registry records the model's declared owner, who may not have been involved.
     """
 
-    def corrected(entry: AuditEntry) -> AuditEntry:
+    def set_actor(entry: AuditEntry) -> AuditEntry:
         run = catalog.find("Run", entry.data["run"]) if entry.data.get("run") else None
         is_its_run = run and run.resource.spec["model"] == entry.subject.partition(":")[0]
         actor = run.status.detail.get("by") if run and is_its_run else None
         return replace(entry, actor=actor) if actor else entry
 
-    return [corrected(entry) for entry in entries]
+    return [set_actor(entry) for entry in entries]
 
 
 def of_change(change: Change) -> tuple[int, AuditedAction]:
-    """The time (UTC µs) and row of any other attempt."""
+    """Returns a change log entry's time (UTC µs) and row."""
     change = _upgraded(change)
     subject = f"{change.kind}/{change.name}" if change.kind else change.name
     is_marked = change.outcome in UNSUCCESSFUL and change.action != "refuse"
@@ -84,7 +84,7 @@ def of_change(change: Change) -> tuple[int, AuditedAction]:
 
 
 def later_outcomes(events: Iterable[Event], rules: Iterable[Stored]) -> Mapping[int, str]:
-    """The outcomes of trainings and of rules' decisions, by the position of their first event."""
+    """Returns the outcomes of training runs and rule decisions, by first event position."""
     outcomes, latest = dict[int, str](), dict[tuple[str, str], int]()
     for event in events:
         key = event.kind, event.name
@@ -97,14 +97,14 @@ def later_outcomes(events: Iterable[Event], rules: Iterable[Stored]) -> Mapping[
                 outcomes[latest[key]] = FAILED
             latest[key] = event.position
     for rule in rules:
-        course, key = course_of(rule), ("Rule", rule.resource.name)
-        if course is not None and course.firing is not None and key in latest:
+        state, key = course_of(rule), ("Rule", rule.resource.name)
+        if state is not None and state.firing is not None and key in latest:
             outcomes[latest[key]] = RUNNING  # it retries its latest decision
     return outcomes
 
 
 def joined(changes: Iterable[Change]) -> Iterator[Change]:
-    """One entry for each attempt. Format 1 wrote a second line for an attempt that failed."""
+    """Yields one entry per attempt, merging the two lines that format 1 wrote for a failure."""
     entries, latest = list[Change](), dict[tuple[str, str, str, str], int]()
     for change in changes:
         if change.format == 1:
@@ -121,7 +121,7 @@ def joined(changes: Iterable[Change]) -> Iterator[Change]:
 
 
 def _upgraded(change: Change) -> Change:
-    """An entry with the outcome that a line of format 1 reveals, if any."""
+    """Infers the outcome of a format 1 entry, where possible."""
     if change.outcome != NOT_RECORDED:
         return change
     if change.kind == ACCESS:
@@ -141,7 +141,7 @@ def _outcome_of(event: Event) -> str:
         return RUNNING
     if event.kind == "Rule" and event.data.get("order") == _RULE_FAILED:
         return FAILED
-    # Earlier releases noted changes of keys here before they tried them.
+    # Earlier releases logged key changes here before attempting them.
     return NOT_RECORDED if event.kind == _KEY else DONE
 
 

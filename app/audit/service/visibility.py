@@ -1,4 +1,4 @@
-"""The part of the audit log that concerns a caller's projects."""
+"""Filters the audit log to a caller's projects."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ from tondo.serving.web.project_keys import project_of_key
 
 Entry = TypeVar("Entry", bound=AuditLogEntry)
 _BY_ACTOR = ("Job/", f"{KEY}/", "Prompt/", "Work/")
-"""Subjects that may not say which project they are in. Callers see their own such entries."""
+"""Subjects whose project may be unknown. Callers can always see their own entries for these."""
 _REQUEST = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
-"""The subject of a refused request to the prediction service, with what it asked for."""
+"""Matches the subject of a rejected serving request, and captures the requested resource."""
 
 
 def visible_entries(
     platform: Platform, who: Identity, entries: list[AuditLogEntry]
 ) -> list[AuditLogEntry]:
-    """The entries about what the caller's projects had at the time.
+    """Returns the entries for resources that were in the caller's projects at the time.
 
-    Entries about a project's keys are for its owners. Operators get all entries.
+    Only owners see the entries for a project's keys. Operators see all entries.
     """
     if who.may(Role.OPERATOR, EVERYWHERE):
         return entries
@@ -45,7 +45,7 @@ def visible_entries(
         if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= exists_since:
             return True
         if request := _REQUEST.match(subject):
-            # Only for the project's own keys, since the names of others are not its business.
+            # Only for the project's own keys, so that other key names are not revealed.
             project = history.project_at(request[1], at)
             is_own_key = entry["actor"].startswith(f"key:{project}/")
             return bool(project) and is_own_key and who.may(Role.OWNER, project)
@@ -57,7 +57,7 @@ def visible_entries(
 
 
 def as_seen_by(who: Identity, row: Entry) -> Entry:
-    """A row of the audit log without error texts that may name projects hidden from the caller."""
+    """Redacts an entry's error message, which may mention projects hidden from the caller."""
     if row["outcome"] not in UNSUCCESSFUL or who.may(Role.VIEWER, EVERYWHERE):
         return row
     redacted = copy(row)

@@ -1,4 +1,4 @@
-"""Makes, lists and revokes API keys, and records who changed them."""
+"""Creates, lists and revokes API keys, and audits the changes."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ def create_key(
     role: str = "",
     projects: Sequence[str] = (),
 ) -> str:
-    """Creates an API key and returns its text, which is not stored; see ``KeyFile.create``."""
-    what = f"{role} of {', '.join(projects) or 'all projects'}" if role else ", ".join(only)
-    with on_record(platform, KEY, name, "grant", what):
+    """Creates an API key and returns its secret, which is not stored; see ``KeyFile.create``."""
+    details = f"{role} of {', '.join(projects) or 'all projects'}" if role else ", ".join(only)
+    with on_record(platform, KEY, name, "grant", details):
         return platform.keys().create(name, only, length, role, projects)
 
 
 def active_keys(platform: Platform) -> list[ListedApiKey]:
-    """The active keys, without their text; a field that says nothing is left out."""
+    """Lists the active keys without their secrets, omitting empty fields."""
     return [_listed(key) for key in platform.keys().list()]
 
 

@@ -1,7 +1,7 @@
-"""What the owners of a project may do with API keys.
+"""Rules for API keys managed by project owners.
 
-Their keys are stored as ``PROJECT/NAME``, so a name neither reveals nor blocks one of another
-project. The replicas check on every request that such a key stays within its project.
+These keys are stored as ``PROJECT/NAME``, so their names cannot reveal or collide with another
+project's keys. Replicas check on every request that the key stays within its project.
 """
 
 from __future__ import annotations
@@ -18,26 +18,27 @@ from tondo.serving.web.access import KINDS
 from tondo.serving.web.project_keys import matches_in, project_of_key
 
 EVERYTHING = tuple(f"{kind}/*" for kind in KINDS)
-"""The patterns of a project's key that was given neither patterns nor a role."""
+"""The default patterns for a project key created without patterns or a role."""
 
 
 def stored_name(who: Identity, name: str, projects: Sequence[str] = ()) -> str:
-    """The stored name of the key that a caller means. Raises Forbidden and BadInput.
+    """Resolves a key name to its stored form. Raises Forbidden or BadInput.
 
-    An owner names the project in ``name`` or in ``projects``, or else works in it.
+    For an owner, the project comes from ``name`` or ``projects``, and defaults to their current
+    one.
     """
     if who.may(Role.OPERATOR, EVERYWHERE):
         return name
-    named = {*projects, project_of_key(name)} - {""} or {default_project(who)}
-    for project in sorted(named - {""}):
+    candidates = {*projects, project_of_key(name)} - {""} or {default_project(who)}
+    for project in sorted(candidates - {""}):
         refuse_without(who, Role.OWNER, project)
-    if len(named) > 1 or named <= {"", EVERYWHERE}:
-        raise BadInput("a key belongs to exactly one project", "Name it PROJECT/NAME.")
-    return f"{named.pop()}/{name.rpartition('/')[2]}"
+    if len(candidates) > 1 or candidates <= {"", EVERYWHERE}:
+        raise BadInput("a key must belong to exactly one project", "Name the key PROJECT/NAME.")
+    return f"{candidates.pop()}/{name.rpartition('/')[2]}"
 
 
 def default_project(who: Identity) -> str:
-    """The project that an owner's key names belong to; "" if there is no single one."""
+    """Returns the default project for an owner's keys, or "" if it is ambiguous."""
     if who.may(Role.OPERATOR, EVERYWHERE):
         return ""
     owned = [name for name, role in who.roles.items() if role >= Role.OWNER]
@@ -45,7 +46,7 @@ def default_project(who: Identity) -> str:
 
 
 def check_role(who: Identity, role: str) -> None:
-    """Raises Forbidden if an owner asks for an operator's key."""
+    """Raises Forbidden if a caller who is not an operator requests an operator key."""
     if role == Role.OPERATOR.word and not who.may(Role.OPERATOR, EVERYWHERE):
         raise Forbidden(
             "only an operator can create a key with the role operator",
@@ -56,7 +57,7 @@ def check_role(who: Identity, role: str) -> None:
 def check_patterns(catalog: Catalog, project: str, only: Sequence[str]) -> None:
     """Raises NotFound for a pattern that matches nothing in the project.
 
-    The answer does not depend on what other projects have.
+    The result reveals nothing about other projects.
     """
     resources = catalog.resources(*SERVED_KINDS, "ModelFamily")
     in_project = [each for each in resources if each.project == project]
