@@ -1,4 +1,4 @@
-"""Changes the files of a partition under a lock: appends and erases events, and repairs them.
+"""Appends, erases and repairs events in a partition's files while holding its lock.
 
 An erased event keeps its length, so that no offset and no byte position changes. Readers with an
 index and later appends can therefore continue.
@@ -22,9 +22,9 @@ from tondo.features.system.files import storage, sync_folder, write_file
 
 
 class Appender:
-    """Holds a partition's lock until it is closed or its process dies.
+    """Writes to a partition, holding its lock until closed or until the process dies.
 
-    Creating one raises Conflict if another one holds the lock.
+    The constructor raises Conflict if another appender holds the lock.
     """
 
     def __init__(self, folder: Path, segment_bytes: int) -> None:
@@ -55,7 +55,7 @@ class Appender:
             try:
                 self._write(data, end)
             except OSError:
-                with suppress(OSError):  # the next append tries again first
+                with suppress(OSError):  # the next append retries the cleanup
                     self._clean()
                 raise
             self._dirty = False
@@ -91,16 +91,16 @@ class Appender:
 
 
 def settle(folder: Path) -> None:
-    """Creates a partition, or repairs what a crash left, unless a process appends to it."""
+    """Creates a partition or repairs it after a crash, unless it has an active writer."""
     with storage(folder), _gate(folder), suppress(Conflict), _locked(folder):
         _settled(folder)
 
 
 @contextmanager
 def alone(folder: Path) -> Iterator[list[Path]]:
-    """The repaired segments of a partition, which is locked against appends.
+    """Locks a partition against appends, repairs it, and yields its segment paths.
 
-    Raises Conflict if a process appends to it.
+    Raises Conflict if the partition has an active writer.
     """
     with storage(folder):
         with _gate(folder):
@@ -112,7 +112,7 @@ def alone(folder: Path) -> Iterator[list[Path]]:
 
 @contextmanager
 def _gate(folder: Path) -> Iterator[None]:
-    """Makes locking and repairing one step, so that a repair never causes a Conflict elsewhere."""
+    """Makes locking and repair atomic, so that a repair never causes a Conflict for a writer."""
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "gate").open("ab") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
@@ -128,8 +128,8 @@ def _locked(folder: Path) -> BinaryIO:
         holder = file.read().decode(errors="replace") or "another process"
         file.close()
         raise Conflict(
-            f"{holder} already appends to {folder}",
-            "Send the events to that process, or end it: a partition has one writer at a time.",
+            f"{holder} is already appending to {folder}",
+            "Send the events to that process, or stop it. A partition allows only one writer.",
         ) from None
     file.truncate(0)
     file.write(f"process {os.getpid()}".encode())
@@ -137,7 +137,7 @@ def _locked(folder: Path) -> BinaryIO:
 
 
 def _settled(folder: Path) -> Path:
-    """The last segment, cut off after its last complete append."""
+    """Truncates the last segment after its last complete append, and returns its path."""
     paths = segment.segment_paths(folder)
     if not paths:
         return _new_segment(folder, 0, NEVER)
@@ -186,9 +186,9 @@ def _write_all(fd: int, data: bytes, position: int) -> None:
 
 
 def erase_events(folder: Path, offsets: Collection[int]) -> int:
-    """Erases events of a partition; returns how many were not erased yet.
+    """Erases events from a partition and returns the number newly erased.
 
-    A crash leaves some segments old and some new, and the same call finishes the rest.
+    A crash can leave only some segments rewritten. Repeating the call finishes the job.
     """
     with alone(folder) as segments:
         for left_over in folder.glob("*.part"):

@@ -1,4 +1,4 @@
-"""Records which events a processor is about to process, so that its successor knows them.
+"""Records the events in progress, so that a restarted processor can find the cause of a crash.
 
 An exception can be caught, but if an event kills the process, only this file shows which one it
 was. The file is not synced to disk: it must survive the process, and if the machine fails, no event
@@ -17,15 +17,16 @@ import orjson
 from tondo.features.system.files import storage
 
 TRIES = 3
-"""An event is left out after this many deaths in a row, each while it was processed alone."""
+"""An event is skipped after crashing the process this many times in a row in isolation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """The events before ``until`` were being processed; only for a head of ``view`` if it is set.
+    """An attempt to process the events before the offset ``until``.
 
-    ``offset`` is the event that was last processed alone, for the ``tries``-th time in a row.
-    ``is_open`` is true until that has ended without a crash.
+    ``view`` is set if the attempt only builds that view's head. ``offset`` is the last event
+    processed in isolation and ``tries`` counts its consecutive tries. ``is_open`` stays true until
+    a try finishes without a crash.
     """
 
     until: int = 0
@@ -41,22 +42,22 @@ class Attempt:
 
     @property
     def sentence(self) -> str:
-        """Why the event is left out."""
+        """The reason for skipping the event."""
         return f"the process died {self.tries} times in a row while processing this event"
 
 
 class Attempts:
-    """The file of one partition, used only by the partition's processor."""
+    """A partition's attempt file, used only by that partition's processor."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._before = self._now = Attempt()
 
     def last(self, offset: int) -> Attempt:
-        """The last recorded attempt; an empty one if it cannot be read.
+        """Returns the last recorded attempt, or an empty attempt if the file is unreadable.
 
-        ``offset`` is that of the checkpoint. If the checkpoint came from another node that has
-        processed the suspected event, the event is not to blame.
+        ``offset`` is the checkpoint's offset. If the checkpoint came from a node that already
+        processed the suspected event, the event is no longer a suspect.
         """
         try:
             self._now = Attempt(**orjson.loads(self._path.read_bytes()))
@@ -68,22 +69,22 @@ class Attempts:
         return self._now
 
     def suspect_until(self, view: str = "") -> int:
-        """The offset up to which events were being processed when the previous process died."""
+        """Returns the end offset of the events in progress when the previous process died."""
         return self._before.until if self._before.view == view else 0
 
     def begin(self, until: int, view: str = "") -> None:
         """Records that the events before an offset are about to be processed."""
-        known = self._now if self._now.view == view else Attempt()
-        self._write(replace(known, until=until, view=view))
+        current = self._now if self._now.view == view else Attempt()
+        self._write(replace(current, until=until, view=view))
 
     @contextmanager
     def alone(self, offset: int) -> Iterator[None]:
-        """Records that only this event is being processed in the block.
+        """Records that the ``with`` block processes only this event.
 
-        It is to blame if the process dies or runs out of memory, but not for other exceptions.
+        The event is blamed if the process dies or runs out of memory, but not for other exceptions.
         """
-        before = self._before
-        tries = before.tries + 1 if before.is_open and before.offset == offset else 1
+        previous = self._before
+        tries = previous.tries + 1 if previous.is_open and previous.offset == offset else 1
         self._write(replace(self._now, offset=offset, tries=tries, is_open=True))
         try:
             yield
@@ -95,7 +96,7 @@ class Attempts:
         self.acquit()
 
     def acquit(self) -> None:
-        """Records that the event that was last processed alone is not to blame."""
+        """Records that the last event processed in isolation did not cause a crash."""
         self._write(replace(self._now, is_open=False))
 
     def clear(self, view: str = "") -> None:

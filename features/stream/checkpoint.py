@@ -1,4 +1,4 @@
-"""The checkpoint of a stream partition: its state and its offset, always as of the same moment.
+"""A stream partition's checkpoint: its state and its offset, saved atomically.
 
 It is an LMDB environment with three tables: ``own`` has the offset and the caller's metadata,
 ``spaces`` numbers the spaces, and ``cells`` has the keys of all spaces, each after its space's
@@ -61,27 +61,27 @@ class Checkpoint:
 
     @property
     def folder(self) -> Path:
-        """The folder that it is in."""
+        """The checkpoint's folder."""
         return self._path
 
     def offset(self) -> int:
-        """The offset that the state was saved with, 0 if nothing was saved."""
+        """Returns the offset of the saved state, or 0 if nothing was saved."""
         with self._transaction() as txn:
             return _number(txn.get(_OFFSET, db=self._own))
 
     def meta(self, name: str) -> bytes | None:
-        """The metadata that was last saved under this name."""
+        """Returns the metadata last saved under this name."""
         with self._transaction() as txn:
             value: bytes | None = txn.get(_META + name.encode(), db=self._own)
             return value
 
     def spaces(self) -> tuple[str, ...]:
-        """The spaces that were saved to and not dropped since, sorted."""
+        """Returns the sorted names of the existing spaces."""
         with self._transaction() as txn, txn.cursor(db=self._spaces) as cursor:
             return tuple(name.decode() for name in cursor.iternext(values=False))
 
     def get(self, space: str, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The value of each key; None if there is none."""
+        """Returns each key's value, or None for a missing key."""
         with self._transaction() as txn:
             prefix = txn.get(space.encode(), db=self._spaces)
             if prefix is None:
@@ -89,7 +89,7 @@ class Checkpoint:
             return [self._value(txn, prefix, key) for key in keys]
 
     def scan(self, space: str) -> Iterator[tuple[bytes, bytes]]:
-        """All keys and values as of one moment, in arbitrary order."""
+        """Yields a consistent snapshot of a space's keys and values, in arbitrary order."""
         with self._transaction() as txn:
             prefix = txn.get(space.encode(), db=self._spaces)
             if prefix is not None:
@@ -125,29 +125,29 @@ class Checkpoint:
                 self._clear(txn, prefix)
 
     def copy_to(self, path: Path, unwanted: Unwanted) -> int:
-        """Writes a copy without the unwanted cells; returns how many were left out."""
+        """Writes a copy without the unwanted cells and returns the number omitted."""
         shutil.rmtree(path, ignore_errors=True)
-        left_out = 0
+        omitted = 0
         with (
             self._transaction() as txn,
             Checkpoint(path) as copy,
-            copy._transaction(write=True) as into,
+            copy._transaction(write=True) as copy_txn,
         ):
-            for table, its in ((self._own, copy._own), (self._spaces, copy._spaces)):
+            for table, copy_table in ((self._own, copy._own), (self._spaces, copy._spaces)):
                 for name, value in txn.cursor(db=table):
-                    into.put(name, value, db=its)
+                    copy_txn.put(name, value, db=copy_table)
             spaces = {number: name.decode() for name, number in txn.cursor(db=self._spaces)}
             for stored, raw in txn.cursor(db=self._cells):
                 space = spaces.get(stored[:4])
                 if space is not None and unwanted(space, *_cell(stored[4:], raw)):
-                    left_out += 1
+                    omitted += 1
                 else:
-                    into.put(stored, raw, db=copy._cells, append=True)
-        return left_out
+                    copy_txn.put(stored, raw, db=copy._cells, append=True)
+        return omitted
 
     @contextmanager
     def copied(self) -> Iterator[Path]:
-        """A temporary folder with a copy as of one moment; saves may continue meanwhile."""
+        """Yields a temporary folder with a consistent copy, without blocking saves."""
         folder = self._path / _COPY
         with self._storage():
             shutil.rmtree(folder, ignore_errors=True)
@@ -159,7 +159,7 @@ class Checkpoint:
             shutil.rmtree(folder, ignore_errors=True)
 
     def close(self) -> None:
-        """Closes the file; what was saved stays."""
+        """Closes the checkpoint file."""
         self._env.close()
 
     def __enter__(self) -> Checkpoint:
@@ -173,15 +173,15 @@ class Checkpoint:
         if offset != self._seen:
             raise Conflict(
                 f"another process moved the checkpoint {self._path} from {self._seen} to {offset}",
-                "End this process: only the newest one may process the partition.",
+                "Stop this process. Only the newest process may work on the partition.",
             )
 
     def _prefix(self, txn: Any, space: str) -> bytes:
-        """The number of a space, which gets one if it is new. Numbers are never reused."""
+        """Returns a space's number, assigning one if needed. Numbers are never reused."""
         name = space.encode()
-        known: bytes | None = txn.get(name, db=self._spaces)
-        if known is not None:
-            return known
+        existing: bytes | None = txn.get(name, db=self._spaces)
+        if existing is not None:
+            return existing
         number = _number(txn.get(_NEXT_SPACE, db=self._own))
         prefix = number.to_bytes(4, "big")
         txn.put(_NEXT_SPACE, _packed(number + 1), db=self._own)
@@ -221,7 +221,7 @@ class Checkpoint:
 
     @contextmanager
     def _storage(self) -> Iterator[None]:
-        """Translates the errors of LMDB."""
+        """Translates LMDB errors into Tondo errors."""
         try:
             yield
         except lmdb.BadValsizeError as error:
@@ -231,7 +231,7 @@ class Checkpoint:
                 (self._path / _DAMAGED).touch()  # so that the next process knows before it reads
             raise DamagedData(
                 f"the checkpoint {self._path} is damaged: {error}",
-                "Remove it: the state is then computed again from the event log.",
+                "Remove the checkpoint to recompute the state from the event log.",
             ) from error
         except (lmdb.Error, OSError) as error:
             raise self._failed(error) from error
@@ -240,7 +240,7 @@ class Checkpoint:
         if "already open in this process" in str(error):
             return Conflict(
                 f"the checkpoint {self._path} is already open in this process",
-                "Close it first, or share it.",
+                "Close the open checkpoint first, or reuse it.",
             )
         return Unavailable(
             f"the checkpoint {self._path} cannot be accessed: {error}",
@@ -294,12 +294,12 @@ def _has(path: Path, traces: Sequence[bytes]) -> bool:
 
 
 def _stored_key(key: bytes) -> bytes:
-    """A key that LMDB can store; a long one is replaced by its digest."""
+    """Encodes a key for LMDB, replacing a long key with its digest."""
     return _SHORT + key if len(key) <= _SHORT_BYTES else _LONG + hashlib.sha256(key).digest()
 
 
 def _stored_value(key: bytes, value: bytes) -> bytes:
-    """A value, preceded by its key if that is a long one."""
+    """Encodes a value, prefixing the full key if the key is stored as a digest."""
     return value if len(key) <= _SHORT_BYTES else len(key).to_bytes(4, "big") + key + value
 
 

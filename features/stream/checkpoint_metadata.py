@@ -1,4 +1,4 @@
-"""The metadata of a partition that the checkpoint saves with the states, as JSON."""
+"""Partition metadata, stored as JSON in the checkpoint alongside the entity states."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _BYTES = 8
 
 @dataclass(slots=True)
 class Tally:
-    """The outcomes of the events before ``offset``; ``newest`` is when the last was appended."""
+    """Outcome counts for the events before ``offset``. ``newest`` is the last append time."""
 
     offset: int
     outcomes: dict[str, int] = field(default_factory=lambda: dict.fromkeys(OUTCOMES, 0))
@@ -46,7 +46,7 @@ class Tally:
 
 
 def saved_tally(checkpoint: Checkpoint, first: int) -> Tally:
-    """The tally in the checkpoint; a new one begins at ``first``."""
+    """Loads the tally from the checkpoint, or starts a new tally at the offset ``first``."""
     raw = checkpoint.meta(_COUNTS)
     if raw is None:
         return Tally(first)
@@ -58,18 +58,18 @@ def saved_tally(checkpoint: Checkpoint, first: int) -> Tally:
 
 
 def saved_progress(checkpoint: Checkpoint) -> list[Progress]:
-    """The generations in the checkpoint; none if their states have another format.
+    """Loads each generation's progress from the checkpoint.
 
-    They are then built from the log again.
+    Returns an empty list if the state format has changed, so that they are rebuilt from the log.
     """
-    raw, form = checkpoint.meta(_GENERATIONS), checkpoint.meta(_FORMAT)
-    if raw is None or form not in (None, str(FORMAT).encode()):
+    raw, state_format = checkpoint.meta(_GENERATIONS), checkpoint.meta(_FORMAT)
+    if raw is None or state_format not in (None, str(FORMAT).encode()):
         return []
     return [Progress.of(data) for data in orjson.loads(raw)]
 
 
 def check_columns(checkpoint: Checkpoint, source: Source) -> None:
-    """Raises DefinitionError if a column has another type than when the stream was read before.
+    """Raises DefinitionError if a column's type has changed since the stream was last read.
 
     Times and integers look the same in a log, so earlier events would be misread.
     """
@@ -78,9 +78,9 @@ def check_columns(checkpoint: Checkpoint, source: Source) -> None:
             raise DefinitionError(
                 f"the stream {source.stream!r} has {name!r} as {dtype}, "
                 f"but source {source.name!r} now declares {source.columns[name]}",
-                "Give the source another name and table, which reads the topic from its start."
+                "Use a new source name and table to read the topic again from the start."
                 if source.topic
-                else "Give the column another name, or the source another stream and table.",
+                else "Rename the column, or use a new stream and table for the source.",
             )
 
 
@@ -90,13 +90,13 @@ def _saved_columns(checkpoint: Checkpoint) -> dict[str, DType]:
 
 
 def columns_meta(checkpoint: Checkpoint, source: Source) -> dict[str, bytes]:
-    """The types of all columns with which the stream was ever read, and the format of states."""
+    """Returns metadata with the state format and the type of every column ever declared."""
     columns = {**_saved_columns(checkpoint), **source.columns}
     return {_COLUMNS: orjson.dumps(columns), _FORMAT: str(FORMAT).encode()}
 
 
 def saved_landed(checkpoint: Checkpoint, first: int) -> Landed:
-    """How far landing has come; with a new checkpoint it begins at ``first``, like all reading."""
+    """Loads the landing progress. A new checkpoint starts at the offset ``first``."""
     raw = checkpoint.meta(_LANDED)
     if raw is not None:
         return Landed(**orjson.loads(raw))
@@ -104,24 +104,24 @@ def saved_landed(checkpoint: Checkpoint, first: int) -> Landed:
 
 
 def saved_quarantine(checkpoint: Checkpoint) -> dict[int, str]:
-    """Events that could not be computed, by offset, with their reasons."""
+    """Loads the reason for each quarantined event, by offset."""
     reasons = checkpoint.scan(QUARANTINE)
     return {int.from_bytes(offset, "big"): reason.decode() for offset, reason in reasons}
 
 
 def quarantine_changes(reasons: Mapping[int, str]) -> list[tuple[bytes, bytes]]:
-    """Quarantined events as the checkpoint stores them."""
+    """Encodes quarantined events for the checkpoint."""
     return [(offset.to_bytes(_BYTES, "big"), text.encode()) for offset, text in reasons.items()]
 
 
 def saved_left_out(checkpoint: Checkpoint, view: str) -> frozenset[int]:
-    """Accepted events that a view's heads leave out, because computing them kills the process."""
+    """Loads the offsets of events that a view's heads skip because they crash the process."""
     keys = (key.rpartition(b"/") for key, _ in checkpoint.scan(LEFT_OUT))
     return frozenset(int(offset) for name, _, offset in keys if name == view.encode())
 
 
 def sentenced(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
-    """The changes that quarantine the event to blame, or leave it out of one view's heads."""
+    """Returns the changes that quarantine a crashing event, or skip it for a single view."""
     if attempt.view:
         return {LEFT_OUT: [(f"{attempt.view}/{attempt.offset}".encode(), b"")]}
     return {QUARANTINE: quarantine_changes({attempt.offset: attempt.sentence})}
@@ -132,7 +132,7 @@ def flush_meta(tally: Tally, progress: Iterable[Progress]) -> dict[str, bytes]:
     counts = {"outcomes": tally.outcomes, "newest": tally.newest}
     if tally.rejected_after_copy:
         counts["rejected_after_copy"] = tally.rejected_after_copy
-    generations = [one.to_data() for one in progress]
+    generations = [generation.to_data() for generation in progress]
     return {_COUNTS: orjson.dumps(counts), _GENERATIONS: orjson.dumps(generations)}
 
 

@@ -1,4 +1,4 @@
-"""Tells events that contradict an earlier one with their id from events that only repeat it.
+"""Distinguishes exact duplicates from events that reuse an id with different values.
 
 This is done when events land in the lake, and only for duplicates, so it does not delay the online
 store. The checkpoint has the offset of each id's first event, which is read again to compare them.
@@ -22,13 +22,13 @@ from tondo.features.stream.log import EventLog, first_kept
 from tondo.features.stream.screen import ACCEPTED, Block, Screen
 
 _READ_EVENTS = 1_000
-"""The most events that one read of the log covers."""
+"""The maximum number of events in one log read."""
 _MOST_READS = 20
 """If a block would need more reads of the log, one scan of the lake is tried first."""
 
 
 class ConflictFinder:
-    """Compares the duplicates of one partition with the events that count."""
+    """Compares a partition's duplicate events with their originals."""
 
     def __init__(
         self, source: Source, partition: int, log: EventLog, lake: Lake, screen: Screen
@@ -50,13 +50,13 @@ class ConflictFinder:
         differs = np.zeros(len(rows), dtype=bool)
         for originals in self._originals(block, np.unique(offsets).tolist()):
             indices = pc.index_in(pa.array(offsets), originals.column(OFFSET).combine_chunks())
-            is_there = indices.is_valid().to_numpy(zero_copy_only=False)
+            has_original = indices.is_valid().to_numpy(zero_copy_only=False)
             digests = self._digests(originals.take(indices.drop_null()))
-            differs[is_there] = (digests != duplicates[:, is_there]).any(axis=0)
+            differs[has_original] = (digests != duplicates[:, has_original]).any(axis=0)
         return dict.fromkeys(rows[differs].tolist(), conflict_reason(self._source))
 
     def _originals(self, block: Block, offsets: Sequence[int]) -> Iterator[pa.Table]:
-        """Tables that together have the events at these sorted offsets, if they still exist."""
+        """Yields tables containing the events at these sorted offsets, if they still exist."""
         yield block.events
         start = block.events.column(OFFSET)[0].as_py()
         missing = [offset for offset in offsets if offset < start]

@@ -1,4 +1,4 @@
-"""The event log of one machine: append-only files, one folder per partition.
+"""A single-machine event log: append-only files, one folder per partition.
 
 Any number of processes may read; one at a time appends to a partition.
 ``features/stream/segment.py`` describes the file format.
@@ -33,9 +33,9 @@ SEGMENT_BYTES = 64 << 20
 class EmbeddedLog(EventLog):
     """Implements EventLog with files under a folder, ``<root>/<partition>/<first offset>.log``.
 
-    An append returns when its rows are on disk. Readers then see all rows of the call, before that
-    none. The first append to a partition takes its lock until ``close``, and raises Conflict if
-    another process has it. Opening a log with another number of partitions than it has also raises
+    An append returns when its rows are on disk, and they become visible to readers atomically.
+    The first append to a partition takes its lock until ``close``, and raises Conflict if
+    another process has it. Opening a log with a different partition count also raises
     Conflict. Threads may share a log.
     """
 
@@ -66,8 +66,10 @@ class EmbeddedLog(EventLog):
         return self._partition(partition).read(offset, limit)
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
-        events = [(self._partition(number), some) for number, some in offsets.items()]
-        return sum(partition.erase(some) for partition, some in events)
+        events = [
+            (self._partition(number), event_offsets) for number, event_offsets in offsets.items()
+        ]
+        return sum(partition.erase(event_offsets) for partition, event_offsets in events)
 
     def remains(self) -> tuple[str, ...]:
         """Returns nothing, because the files are replaced."""
@@ -96,7 +98,7 @@ class EmbeddedLog(EventLog):
 
 
 class _Partition:
-    """The segments of one partition, to read from, and its appender once there is one."""
+    """A partition's segments and its lazily created appender."""
 
     def __init__(self, folder: Path, segment_bytes: int) -> None:
         self._folder = folder
@@ -120,16 +122,16 @@ class _Partition:
     def read(self, offset: int, limit: int) -> list[Event]:
         with self._reading:
             segments = self._known()
-            at = bisect_right(segments, offset, key=lambda segment: segment.first) - 1
-            if at < 0:
+            index = bisect_right(segments, offset, key=lambda segment: segment.first) - 1
+            if index < 0:
                 raise removed(offset, segments[0].first)
             events: list[Event] = []
             while len(events) < limit:
-                more, end = segments[at].read(offset + len(events), limit - len(events))
+                more, end = segments[index].read(offset + len(events), limit - len(events))
                 events += more
-                if len(events) >= limit or not self._goes_on(at, end):
+                if len(events) >= limit or not self._goes_on(index, end):
                     break
-                at += 1
+                index += 1
             return events
 
     def end(self) -> int:
@@ -139,9 +141,9 @@ class _Partition:
     def offset_at(self, appended_at: int) -> int:
         with self._reading:
             end = self._last_place()
-            kept = [segment for segment in self._segments if segment.path.exists()]
-            at = bisect_left(kept, appended_at, key=lambda segment: segment.end().before)
-            return kept[at].offset_at(appended_at) if at < len(kept) else end.offset
+            segments = [segment for segment in self._segments if segment.path.exists()]
+            index = bisect_left(segments, appended_at, key=lambda segment: segment.end().before)
+            return segments[index].offset_at(appended_at) if index < len(segments) else end.offset
 
     def close(self) -> None:
         with self._appending:
@@ -156,25 +158,25 @@ class _Partition:
         return self._segments
 
     def _last_place(self) -> Place:
-        at = len(self._known()) - 1
-        end = self._segments[at].end()
-        while self._goes_on(at, end):
-            at += 1
-            end = self._segments[at].end()
+        index = len(self._known()) - 1
+        end = self._segments[index].end()
+        while self._goes_on(index, end):
+            index += 1
+            end = self._segments[index].end()
         return end
 
-    def _goes_on(self, at: int, end: Place) -> bool:
-        """Whether a segment that ends there is followed by another, which is then opened."""
-        here = self._segments[at]
-        if at + 1 == len(self._segments):
+    def _goes_on(self, index: int, end: Place) -> bool:
+        """Returns whether a segment has a successor, and opens the successor if so."""
+        current = self._segments[index]
+        if index + 1 == len(self._segments):
             path = segment_path(self._folder, end.offset)
-            if end.offset == here.first or not path.exists():
+            if end.offset == current.first or not path.exists():
                 return False
             self._segments.append(Segment(path))
-        if self._segments[at + 1].first != end.offset:
+        if self._segments[index + 1].first != end.offset:
             raise DamagedData(
-                f"{here.path} ends before event {end.offset}, "
-                f"but {self._segments[at + 1].path} begins with another",
+                f"{current.path} ends before event {end.offset}, "
+                f"but {self._segments[index + 1].path} starts at a different event",
                 "Restore the segment between them from a backup.",
             )
         return True

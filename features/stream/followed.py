@@ -1,4 +1,4 @@
-"""Follows the logs of another source: its accepted events, in the order in which they came."""
+"""Reads a joined source's accepted events from its log, in arrival order."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ _log = logging.getLogger("tondo.stream")
 
 
 class Missed(Unavailable):
-    """An event became visible in a log only after the time at which it should have counted."""
+    """An event became visible in the log too late to be included in a join."""
 
 
 class Followed:
-    """The events of a view's source that its tail does not have.
+    """Reads the events of a view's source that are not in the view's tail.
 
-    ``tail`` says which events that are, ``space`` is where the ids of the others are. ``tolerance``
-    is in µs.
+    ``tail`` is the tail's version. ``space`` is the checkpoint space for the ids of the events
+    read. ``tolerance`` is in µs.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class Followed:
         self._removed = sorted(self._removed_rows(), key=_available, reverse=True)
 
     def rows_before(self, time: int) -> list[Row]:
-        """The next rows, which were appended before a time (UTC µs) and not returned yet.
+        """Returns the unread rows appended before ``time`` (UTC µs).
 
         Raises Missed if one of them should have been returned by an earlier call.
         """
@@ -79,7 +79,7 @@ class Followed:
         return sorted(rows, key=_available)
 
     def changes(self) -> dict[str, Sequence[Cell]]:
-        """The new ids, by space of the checkpoint."""
+        """Returns the new ids, by checkpoint space."""
         return {ids.space: list(ids.changes()) for ids in self._ids}
 
     def saved(self) -> None:
@@ -88,7 +88,7 @@ class Followed:
             ids.saved()
 
     def _removed_rows(self) -> Iterator[Row]:
-        """Those that are still to come, but only in the lake: the log has removed them."""
+        """Yields unread rows from the lake that have expired from the log."""
         source, since = self._algebra.source, self.reading.through
         for partition in range(source.partitions):
             first = first_kept(self._log, partition)
@@ -108,16 +108,16 @@ class Followed:
             offset = events[-1].offset + 1
 
     def _accepted(self, block: Block, partition: int) -> list[Row]:
-        """The rows of a block that count; one that cannot be computed is malformed everywhere."""
+        """Returns a block's accepted rows, skipping any that cannot be computed."""
         source = self._algebra.source
         if self._ids:
             ids = block.ids or id_digests(event_ids(block.events, source))
             block = self._ids[partition].judge(block, ids)
         events = block.accepted
-        chosen = micros(events.column(source.available_at)) >= self._tail.cut
+        mask = micros(events.column(source.available_at)) >= self._tail.cut
         if self._known and block.accepted_ids is not None:
-            chosen &= ~self._known.has(block.accepted_ids)
-        events = events.filter(pa.array(chosen))
+            mask &= ~self._known.has(block.accepted_ids)
+        events = events.filter(pa.array(mask))
         try:
             return list(self._algebra.rows(events))
         except Exception:

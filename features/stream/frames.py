@@ -1,4 +1,4 @@
-"""Events as pairs of bytes, for logs on servers: a frame with metadata, and the row.
+"""Encodes events for Redis and Kafka as two byte strings: a metadata frame and the row.
 
 The row is plain JSON. The frame has a checksum, the offset, the time of the append, flags and, in
 the first event of an append, the id of the append. The checksum covers everything else, so events
@@ -34,14 +34,14 @@ class Frame(NamedTuple):
 
 
 def new_append() -> bytes:
-    """A unique id for one append."""
+    """Generates a unique id for an append."""
     return uuid4().bytes
 
 
 def framed(
     rows: Sequence[Packed], offset: int, appended_at: int, append: bytes
 ) -> list[tuple[bytes, bytes]]:
-    """The frame and the row of every event that one append adds at an offset."""
+    """Encodes the rows of one append as (frame, row) pairs, starting at ``offset``."""
     return framed_again(
         [
             (Frame(offset + number, appended_at, escaped, False), payload)
@@ -52,7 +52,7 @@ def framed(
 
 
 def framed_again(events: Sequence[tuple[Frame, bytes]], append: bytes) -> list[tuple[bytes, bytes]]:
-    """The frame and the row of events that were read, as one new append would add them."""
+    """Re-encodes existing events as the (frame, row) pairs of a new append."""
     final = len(events) - 1
     frames = []
     for number, (frame, payload) in enumerate(events):
@@ -70,7 +70,7 @@ def erased(frame: Frame) -> tuple[Frame, bytes]:
 
 
 def read_frame(frame: bytes, payload: bytes, where: str) -> Frame:
-    """The content of a frame. Raises DamagedData, naming ``where``, if frame or row is damaged."""
+    """Decodes a frame. Raises DamagedData, naming ``where``, if the frame or row is corrupted."""
     if len(frame) < _CHECKSUM.size + _BODY.size:
         raise _damaged(where)
     offset, appended_at, flags = _BODY.unpack_from(frame, _CHECKSUM.size)
@@ -82,13 +82,13 @@ def read_frame(frame: bytes, payload: bytes, where: str) -> Frame:
 
 
 def event_of(frame: Frame, payload: bytes) -> Event:
-    """The event of a frame and its row."""
+    """Builds an event from a frame and its row."""
     row = NO_ROW if frame.erased else unpack_row(payload, frame.escaped)
     return Event(frame.offset, frame.appended_at, row)
 
 
 def _damaged(where: str) -> DamagedData:
     return DamagedData(
-        f"{where} is not what was written",
+        f"{where} is corrupted",
         "Restore it from a backup, and let only Tondo write there. No event was skipped.",
     )

@@ -1,4 +1,4 @@
-"""The head of one version of a view in one partition, and which versions need one."""
+"""Generations: each holds the head of one view version in one partition."""
 
 from __future__ import annotations
 
@@ -19,14 +19,15 @@ from tondo.features.stream.screen import Block
 from tondo.features.stream.states import Changes, States
 
 SERVED = 2
-"""The published versions that are read: the current and the previous one."""
+"""The number of published versions that are served: the current and the previous one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """How far the logs of a joined view were read, and the snapshot before them.
+    """The read position in a joined view's logs, and the lake snapshot that precedes them.
 
-    They were read up to the time ``through`` (UTC µs), which is before these offsets.
+    Events appended before ``through`` (UTC µs) have been read. ``offsets`` has each partition's
+    next offset.
     """
 
     through: int
@@ -35,16 +36,16 @@ class Reading:
 
 
 Read: TypeAlias = Mapping[str, Reading]
-"""By role of the joined view."""
+"""Read positions, by the joined view's role."""
 
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """What is recorded about a generation in addition to its states; times are UTC µs.
+    """A generation's metadata, saved alongside its states. Times are UTC µs.
 
-    ``newest`` is the greatest available_at in it. Everything that was available before ``through``
-    is in it. ``published`` says whether the store has ever published its version. ``joined`` is how
-    far the logs were read that its events are joined with.
+    ``newest`` is the latest available_at in the generation, which includes every event available
+    before ``through``. ``published`` is whether the store has ever published the version.
+    ``joined`` has the read positions in the joined logs.
     """
 
     version: Version
@@ -60,7 +61,7 @@ class Progress:
 
     @classmethod
     def of(cls, data: dict[str, Any]) -> Progress:
-        """The progress from the result of ``to_data``."""
+        """Parses the output of ``to_data``."""
         joined = {role: Reading(**read) for role, read in data.get("joined", {}).items()}
         return cls(**{**data, "version": Version(**data["version"]), "joined": joined})
 
@@ -69,15 +70,15 @@ class Joining(Protocol):
     """Joins the events of a head with features of other entities."""
 
     def __call__(self, events: pa.Table) -> pa.Table:
-        """The events, which follow those of earlier calls, with their joined columns."""
+        """Adds the joined columns to events, which must arrive in log order."""
         ...
 
     def read(self) -> Read:
-        """How far other logs were read."""
+        """Returns the read positions in the joined logs."""
         ...
 
     def changes(self) -> Changes:
-        """What changed since the last ``saved``."""
+        """Returns the changes since the last call to ``saved``."""
         ...
 
     def saved(self) -> None:
@@ -85,7 +86,7 @@ class Joining(Protocol):
         ...
 
     def spaces(self) -> Collection[str]:
-        """Its spaces in the checkpoint."""
+        """Returns the checkpoint spaces that the join uses."""
         ...
 
 
@@ -116,23 +117,23 @@ class Generation:
 
     @property
     def progress(self) -> Progress:
-        """What to record about it."""
+        """The generation's metadata, for the checkpoint."""
         if self._joining is None:
             return self._progress
         return dataclasses.replace(self._progress, joined=self._joining.read())
 
     @property
     def spaces(self) -> set[str]:
-        """Its spaces in the checkpoint."""
+        """The checkpoint spaces that the generation uses."""
         return {self._states.space, *(() if self._joining is None else self._joining.spaces())}
 
     def select(self, block: Block, accepted: pa.Table) -> pa.Table:
         """The block's accepted events that belong to this head, with their joined columns."""
-        chosen = micros(accepted.column(self.algebra.source.available_at)) >= self.version.cut
+        mask = micros(accepted.column(self.algebra.source.available_at)) >= self.version.cut
         ids = block.accepted_ids
         if self.excluded and ids is not None:
-            chosen &= ~self.excluded.has(ids)
-        events = accepted if chosen.all() else accepted.filter(pa.array(chosen))
+            mask &= ~self.excluded.has(ids)
+        events = accepted if mask.all() else accepted.filter(pa.array(mask))
         return events if self._joining is None else self._joining(events)
 
     def add(self, partials: Shares, events: pa.Table) -> None:
@@ -145,11 +146,11 @@ class Generation:
         self._see(events)
 
     def tried(self, rows: Sequence[Row]) -> dict[bytes, EntityState]:
-        """The states after adding these rows, without keeping them; raises as ``add`` would."""
-        known = self._states.of({row.key for row in rows})
+        """Adds rows to copies of the states and returns the copies. Raises as ``add`` would."""
+        current = self._states.of({row.key for row in rows})
         states: dict[bytes, EntityState] = {}
         for row in rows:
-            state = states.get(row.key) or known[row.key]
+            state = states.get(row.key) or current[row.key]
             copy = states[row.key] = EntityState.load(self.algebra.slots, state.dump())
             copy.add(row)
             copy.settle(copy.newest + 1)
@@ -158,7 +159,7 @@ class Generation:
         return states
 
     def put(self, states: dict[bytes, EntityState], events: pa.Table) -> None:
-        """Keeps the states that ``tried`` returned for these events."""
+        """Stores the states from a successful trial run of these events."""
         self._states.of(()).update(states)
         self._states.touched |= states.keys()
         self._see(events)
@@ -178,7 +179,7 @@ class Generation:
         return Head(offset, self._progress.newest, self._progress.through)
 
     def settled(self) -> tuple[list[Cell], Changes]:
-        """What a flush writes: cells for the store, and changes for the checkpoint."""
+        """Returns the store cells and checkpoint changes that a flush must write."""
         cells, states = self._states.settled()
         joined = {} if self._joining is None else self._joining.changes()
         return cells, {self._states.space: states, **joined}
@@ -192,8 +193,8 @@ class Generation:
     def _see(self, events: pa.Table) -> None:
         if events.num_rows:
             newest = int(micros(events.column(self.algebra.source.available_at)).max())
-            known = self._progress.newest
-            newest = newest if known is None else max(known, newest)
+            previous = self._progress.newest
+            newest = newest if previous is None else max(previous, newest)
             self._progress = dataclasses.replace(self._progress, newest=newest)
 
 
@@ -203,7 +204,7 @@ def space_of(version: Version) -> str:
 
 
 def is_retired(progress: Progress, published: Sequence[Version]) -> bool:
-    """Whether this version is not read any more and never will be.
+    """Returns whether the generation's version will never be served again.
 
     ``published`` are the store's versions, the current one first. A version that was never
     published is still being built if its number is higher than theirs; otherwise it has failed.
@@ -215,8 +216,8 @@ def is_retired(progress: Progress, published: Sequence[Version]) -> bool:
 
 
 def missing(
-    published: Sequence[Version], known: Collection[Version], partition: int
+    published: Sequence[Version], existing: Collection[Version], partition: int
 ) -> list[Version]:
-    """Versions that are read, and have this partition, but no head."""
-    read = published[:SERVED]
-    return [v for v in read if partition < v.partitions and v not in known]
+    """Returns the served versions that need a head in this partition but have none."""
+    served = published[:SERVED]
+    return [v for v in served if partition < v.partitions and v not in existing]

@@ -1,4 +1,4 @@
-"""Event ids, so that repeated events count once: those of a partition, and those of a tail."""
+"""Tracks the event ids in a partition and in a tail, for deduplication."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _DIGEST = f"S{_DIGEST_BYTES}"
 
 
 class SeenIds:
-    """The offset at which each id was first accepted: saved ones in the checkpoint, new ones here.
+    """Maps each id to the offset where it was first accepted. Unsaved ids are held in memory.
 
     Whether an event is a duplicate depends only on the log before it, so a replay gives the same
     result.
@@ -74,7 +74,7 @@ class SeenIds:
 
 
 def id_digests(column: pa.ChunkedArray | pa.Array) -> list[bytes | None]:
-    """A digest of 16 bytes for every id; None for null."""
+    """Returns a 16-byte digest for each id, or None for a null id."""
     if isinstance(column, pa.ChunkedArray):
         column = column.combine_chunks()
     return [
@@ -86,9 +86,9 @@ def id_digests(column: pa.ChunkedArray | pa.Array) -> list[bytes | None]:
 
 
 class DigestSet:
-    """Digests of 16 bytes, which may be repeated, in an unnamed temporary file in ``folder``.
+    """A set of 16-byte digests, memory-mapped from an unnamed temporary file in ``folder``.
 
-    The system keeps as much of the file in memory as there is room for.
+    The input may contain duplicates.
     """
 
     def __init__(self, parts: Iterable[Sequence[bytes]], folder: Path | None = None) -> None:
@@ -109,15 +109,12 @@ class DigestSet:
         if not len(self):
             return np.zeros(len(digests), dtype=bool)
         values = np.array([digest or b"" for digest in digests], _DIGEST)
-        places = np.searchsorted(self._sorted, values)
-        return np.asarray(self._sorted[np.minimum(places, len(self) - 1)] == values)
+        indices = np.searchsorted(self._sorted, values)
+        return np.asarray(self._sorted[np.minimum(indices, len(self) - 1)] == values)
 
 
 class TailIds:
-    """Reads the ids from the lake once for each tail; a source without an event id has none.
-
-    They are in temporary files in ``folder``.
-    """
+    """Loads each tail's event ids from the lake, cached in temporary files in ``folder``."""
 
     def __init__(self, lake: Lake, source: Source, folder: Path | None = None) -> None:
         self._lake = lake
@@ -138,9 +135,9 @@ class TailIds:
         return self._by_tail[tail]
 
     def keep(self, versions: set[Version]) -> None:
-        """Forgets the tails of other versions."""
-        kept = {(version.snapshot, version.cut) for version in versions}
-        self._by_tail = {tail: ids for tail, ids in self._by_tail.items() if tail in kept}
+        """Evicts the cached ids of all versions except ``versions``."""
+        live_tails = {(version.snapshot, version.cut) for version in versions}
+        self._by_tail = {tail: ids for tail, ids in self._by_tail.items() if tail in live_tails}
 
     def _read(self, version: Version) -> Iterator[list[bytes]]:
         source = self._source

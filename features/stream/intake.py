@@ -30,14 +30,14 @@ from tondo.features.system.files import storage, write_file
 from tondo.features.system.progress import Advance
 
 ORIGIN = "__origin"
-"""The column of rows in the log that has their file, and their number."""
+"""The log column that records each row's source file and row number."""
 _ROWS = 10_000
 _PLACEABLE = ("str", "int", "bool", "time")
 
 
 @dataclass(frozen=True, slots=True)
 class Appended:
-    """The number of new rows, files that were in the log already, and remarks about values."""
+    """The result of appending files: new row count, skipped files and warnings about values."""
 
     rows: int
     skipped: tuple[str, ...]
@@ -82,21 +82,23 @@ def append_files(
         folder.mkdir(parents=True, exist_ok=True)
     with _alone(folder):
         tries = [(rows, _last_try(folder, digest_of(rows, source))) for rows in files]
-        todo = {last.digest: (rows, last) for rows, last in tries if again or last.state != "done"}
-        total = sum(table.num_rows for rows, _ in todo.values() for table in rows.tables())
-        remarks = sum((rows.remarks for rows, _ in todo.values()), Remarks()).texts()
-        admit([rows for rows, last in todo.values() if last.state != "begun"])
-        done = 0
-        for rows, last in todo.values():
-            this = _begun(folder, log, last)
-            for count in _append(log, source, rows, this):
-                done += count
+        pending = {
+            last.digest: (rows, last) for rows, last in tries if again or last.state != "done"
+        }
+        total = sum(table.num_rows for rows, _ in pending.values() for table in rows.tables())
+        remarks = sum((rows.remarks for rows, _ in pending.values()), Remarks()).texts()
+        admit([rows for rows, last in pending.values() if last.state != "begun"])
+        appended = 0
+        for rows, last in pending.values():
+            attempt = _begun(folder, log, last)
+            for count in _append(log, source, rows, attempt):
+                appended += count
                 if progress is not None:
-                    progress(f"append {source.stream}", done, max(done, total))
-            _write(folder, replace(this, state="done"))
-    read = {rows.file for rows, _ in todo.values()}
+                    progress(f"append {source.stream}", appended, max(appended, total))
+            _write(folder, replace(attempt, state="done"))
+    read = {rows.file for rows, _ in pending.values()}
     skipped = tuple(str(rows.file.path) for rows in files if rows.file not in read)
-    return Appended(done, skipped, remarks)
+    return Appended(appended, skipped, remarks)
 
 
 def check_finished(folder: Path) -> None:
@@ -110,47 +112,47 @@ def check_finished(folder: Path) -> None:
 
 
 def partitions_of(source: Source, rows: pa.Table, partitions: int) -> list[int]:
-    """The partition of every row: by its ``event_id``, so that duplicates are in the same one.
+    """Returns each row's partition, by ``event_id`` so that duplicates share a partition.
 
-    Rows without an id go by the column that the source is bucketed by, or else by its first one.
+    Rows without an id use the source's bucket column, or its first column that can be hashed.
     """
     if partitions == 1:
         return [0] * rows.num_rows
     usable = [name for name, dtype in source.columns.items() if dtype in _PLACEABLE]
     name = source.bucket_by if source.bucket_by in usable else usable[0]
-    places = bucket_of(rows.select([name]), partitions)
+    buckets = bucket_of(rows.select([name]), partitions)
     if source.id_columns and set(source.id_columns) <= set(usable):
         ids = event_ids(rows, source)
         by_id = bucket_of(pa.table([ids], ["id"]), partitions)
-        places = np.where(ids.is_null(), places, by_id)
-    numbers: list[int] = places.tolist()
+        buckets = np.where(ids.is_null(), buckets, by_id)
+    numbers: list[int] = buckets.tolist()
     return numbers
 
 
 def placed_rows(source: Source, rows: pa.Table, partitions: int) -> dict[int, list[dict[str, Any]]]:
-    """Typed rows as the log stores them, in their order, by partition."""
-    places = np.array(partitions_of(source, rows, partitions))
+    """Converts typed rows to log rows and groups them by partition, preserving order."""
+    buckets = np.array(partitions_of(source, rows, partitions))
     return {
-        partition: as_rows(rows.filter(pa.array(places == partition)))
-        for partition in np.unique(places).tolist()
+        partition: as_rows(rows.filter(pa.array(buckets == partition)))
+        for partition in np.unique(buckets).tolist()
     }
 
 
-def _append(log: EventLog, source: Source, file: TypedRows, this: _Try) -> Iterator[int]:
+def _append(log: EventLog, source: Source, file: TypedRows, attempt: _Try) -> Iterator[int]:
     """Appends the rows that are not in the log yet; yields how many rows were checked."""
     for partition in range(log.partitions):
         log.append(partition, [])  # settles earlier appends, so that none arrives after the check
-    known = [_known(log, partition, this) for partition in range(log.partitions)]
+    appended = [_known(log, partition, attempt) for partition in range(log.partitions)]
     seen = [0] * log.partitions
     for rows in _pieces(file):
-        for partition, mine in placed_rows(source, rows, log.partitions).items():
+        for partition, partition_rows in placed_rows(source, rows, log.partitions).items():
             numbered = [
-                row | {ORIGIN: f"{this.origin}{number}"}
-                for number, row in enumerate(mine, seen[partition])
-                if number >= known[partition]
+                row | {ORIGIN: f"{attempt.origin}{number}"}
+                for number, row in enumerate(partition_rows, seen[partition])
+                if number >= appended[partition]
             ]
             log.append(partition, numbered)
-            seen[partition] += len(mine)
+            seen[partition] += len(partition_rows)
         yield rows.num_rows
 
 
@@ -160,16 +162,16 @@ def _pieces(file: TypedRows) -> Iterator[pa.Table]:
             yield rows.slice(start, _ROWS)
 
 
-def _known(log: EventLog, partition: int, this: _Try) -> int:
-    """How many of the file's rows for a partition are in the log."""
-    known, offset = 0, this.starts[partition]
+def _known(log: EventLog, partition: int, attempt: _Try) -> int:
+    """Counts the file's rows that are already in a partition."""
+    count, offset = 0, attempt.starts[partition]
     while events := log.read(partition, offset, _ROWS):
         for event in events:
             origin = event.row.get(ORIGIN)
-            if isinstance(origin, str) and origin.startswith(this.origin):
-                known = int(origin.removeprefix(this.origin)) + 1
+            if isinstance(origin, str) and origin.startswith(attempt.origin):
+                count = int(origin.removeprefix(attempt.origin)) + 1
         offset = events[-1].offset + 1
-    return known
+    return count
 
 
 def _last_try(folder: Path, digest: str) -> _Try:
@@ -182,18 +184,18 @@ def _last_try(folder: Path, digest: str) -> _Try:
 
 
 def _begun(folder: Path, log: EventLog, last: _Try) -> _Try:
-    """The interrupted attempt, or a new one, which is recorded before its first row."""
+    """Resumes an interrupted attempt, or records a new attempt before any row is appended."""
     if last.state == "begun":
         return last
     starts = tuple(log.end(partition) for partition in range(log.partitions))
-    this = _Try(last.digest, last.number + 1, starts, "begun")
-    _write(folder, this)
-    return this
+    attempt = _Try(last.digest, last.number + 1, starts, "begun")
+    _write(folder, attempt)
+    return attempt
 
 
-def _write(folder: Path, this: _Try) -> None:
-    path = _record(folder, this.digest)
-    data = {"number": this.number, "starts": this.starts, "state": this.state}
+def _write(folder: Path, attempt: _Try) -> None:
+    path = _record(folder, attempt.digest)
+    data = {"number": attempt.number, "starts": attempt.starts, "state": attempt.state}
     with storage(path):
         write_file(path, orjson.dumps(data))
 

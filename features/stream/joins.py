@@ -44,7 +44,7 @@ _IDS = "/ids"
 
 
 class Joins:
-    """What the heads of one partition are joined with; ``tolerance`` is in µs."""
+    """Manages the joined views for a partition's heads. ``tolerance`` is in µs."""
 
     def __init__(
         self, checkpoint: Checkpoint, lake: Lake, open_log: OpenLog, tolerance: int
@@ -54,13 +54,13 @@ class Joins:
         self._logs: dict[str, EventLog] = {}
 
     def begin(self, algebra: ViewAlgebra, head: Version) -> Read:
-        """Writes the tails for a new head, and returns where its reading begins."""
+        """Writes the joined views' tails for a new head, and returns the initial read positions."""
         return {plan.role: self._begun(plan, head) for plan in _views(algebra)}
 
     def of(self, algebra: ViewAlgebra, head: Version, read: Read) -> Joining | None:
-        """Joins the events of a head, from where it had read; None if there is nothing to join.
+        """Returns a joiner that resumes at the positions in ``read``, or None without joins.
 
-        Raises NotFound if the lake no longer has what its tails were read from.
+        Raises NotFound if the lake no longer has a tail's snapshot.
         """
         views = [self._joined(plan, head, read[plan.role]) for plan in _views(algebra)]
         return Joining(views, algebra.source) if views else None
@@ -72,10 +72,12 @@ class Joins:
         with held(self._lake, {source.table: snapshot}), scratch_in(folder) as scratch:
             run = in_this_process()
             cells = iter(cells_before(view, self._lake, snapshot, head.cut, scratch, run))
-            while portion := list(islice(cells, _CELLS)):
-                self._checkpoint.save(self._checkpoint.offset(), {_tail(space): portion})
-        starts = range(source.partitions if source.stream else 0)
-        offsets = tuple(self._log(source).offset_at(partition, head.cut) for partition in starts)
+            while batch := list(islice(cells, _CELLS)):
+                self._checkpoint.save(self._checkpoint.offset(), {_tail(space): batch})
+        partitions = range(source.partitions if source.stream else 0)
+        offsets = tuple(
+            self._log(source).offset_at(partition, head.cut) for partition in partitions
+        )
         return Reading(head.cut, snapshot, offsets)
 
     def _joined(self, plan: ViewPlan, head: Version, reading: Reading) -> JoinedView:
@@ -101,13 +103,13 @@ class Joins:
 
 
 class Joining:
-    """Joins the events of a head, in the order of the log."""
+    """Joins a head's events with other views, in log order."""
 
     def __init__(self, views: Sequence[JoinedView], source: Source) -> None:
         self._views, self._source = views, source
 
     def __call__(self, events: pa.Table) -> pa.Table:
-        """The events with their joined columns."""
+        """Adds the joined columns to the events."""
         times = micros(events.column(self._source.available_at)).tolist()
         for view in self._views:
             keys = typed_columns(events, self._source, view.plan.key_columns)
@@ -116,11 +118,11 @@ class Joining:
         return events
 
     def read(self) -> Read:
-        """How far the other logs were read."""
+        """Returns the read positions in the joined logs."""
         return {view.plan.role: view.reading for view in self._views}
 
     def changes(self) -> dict[str, Sequence[Cell]]:
-        """What changed since the last ``saved``, by space of the checkpoint."""
+        """Returns the changes since the last call to ``saved``, by checkpoint space."""
         return {space: cells for view in self._views for space, cells in view.changes().items()}
 
     def saved(self) -> None:
@@ -129,12 +131,12 @@ class Joining:
             view.saved()
 
     def spaces(self) -> set[str]:
-        """The spaces of the checkpoint that it needs."""
+        """Returns the checkpoint spaces that the join uses."""
         return {_tail(view.space) for view in self._views} | self.changes().keys()
 
 
 class JoinedView:
-    """The features of one view, as of times that never decrease."""
+    """Looks up a view's features at non-decreasing points in time."""
 
     def __init__(
         self,
@@ -154,7 +156,7 @@ class JoinedView:
 
     @property
     def reading(self) -> Reading:
-        """How far the logs of its source were read."""
+        """The read position in the source's logs."""
         return self._reading if self._followed is None else self._followed.reading
 
     def columns(self, keys: Sequence[pa.Array], times: Sequence[int]) -> dict[str, pa.Array]:
@@ -162,20 +164,20 @@ class JoinedView:
         due = deque[Row]()
         if self._followed is not None and times:
             due.extend(self._followed.rows_before(times[-1]))
-        answers = list[Sequence[Finished]]()
+        rows = list[Sequence[Finished]]()
         for key, time in zip(map(key_bytes, _tuples(keys)), times, strict=True):
             while due and due[0].order[1] < time:
                 self._add(due.popleft())
-            answers.append(self._reader.null if key is None else self._values(key, time))
+            rows.append(self._reader.null if key is None else self._values(key, time))
         return {
             joined_column(self.plan.role, name): pa.array(
-                [answer[place][0] for answer in answers], to_arrow(self.plan.dtypes[name])
+                [row[index][0] for row in rows], to_arrow(self.plan.dtypes[name])
             )
-            for name, place in self._places.items()
+            for name, index in self._places.items()
         }
 
     def changes(self) -> dict[str, Sequence[Cell]]:
-        """What changed since the last ``saved``, by space of the checkpoint."""
+        """Returns the changes since the last call to ``saved``, by checkpoint space."""
         _, states = self._states.settled()
         ids = {} if self._followed is None else self._followed.changes()
         return {self._states.space: states, **ids}
@@ -201,8 +203,8 @@ class JoinedView:
             if state.newest != NEVER:
                 state.settle(state.newest + 1)
                 head = state.pack_head()
-            found = Found(self._version, tail, (head,), _HEADS)
-            entry = self._entries[key] = self._reader.opened(found, time)
+            cells = Found(self._version, tail, (head,), _HEADS)
+            entry = self._entries[key] = self._reader.opened(cells, time)
         return self._reader.values(entry, time)
 
 
@@ -212,7 +214,7 @@ def _views(algebra: ViewAlgebra) -> Sequence[ViewPlan]:
 
 
 def _space(plan: ViewPlan, head: Version) -> str:
-    """Begins with the joined view, as erasure expects of the states of its entities."""
+    """Returns a join's checkpoint space. Erasure expects it to start with the joined view's id."""
     return f"{view_id(plan.view)}/{plan.role} of {space_of(head)}"
 
 
@@ -221,14 +223,14 @@ def _tail(space: str) -> str:
 
 
 def has_ids(space: str) -> bool:
-    """Whether a space of the checkpoint has the ids of events that others are joined with."""
+    """Returns whether a checkpoint space holds a joined source's event ids."""
     return f"{_IDS}/" in space
 
 
 def belongs_to(space: str, head: Version) -> bool:
-    """Whether a space of the checkpoint has states of a head, or what it is joined with."""
-    own = space_of(head)
-    return space == own or f" of {own}/" in space
+    """Returns whether a checkpoint space holds a head's states or its joined views."""
+    head_space = space_of(head)
+    return space == head_space or f" of {head_space}/" in space
 
 
 def _tuples(columns: Sequence[pa.Array]) -> zip[tuple[object, ...]]:

@@ -24,12 +24,12 @@ from tondo.features.stream.screen import Block
 
 BLOCK = 10_000
 ALLOCATIONS = 5 * BLOCK
-"""The new objects after which a worker's garbage collector runs: more than a block has.
+"""A worker's garbage collection threshold, set above the number of objects in a block.
 
-Events are freed without it, and scanning them took a fifth of a worker's time.
+Reference counting frees events, and scanning them for cycles took 20% of a worker's time.
 """
 Judge = Callable[[int, int], Block | None]
-"""Returns judged events from an offset on, up to a limit; None at the end."""
+"""Reads and classifies events, given an offset and a limit. Returns None at the end of the log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Landed:
 
     @property
     def whole(self) -> int:
-        """The offset before which both have landed."""
+        """The offset before which both accepted events and dead letters have landed."""
         return min(self.rows, self.letters)
 
 
@@ -57,7 +57,7 @@ class _Range:
 
 
 class Lander:
-    """Commits one partition's events; each partition must have only one."""
+    """Commits a partition's events to the lake. Use only one instance per partition."""
 
     def __init__(
         self, source: Source, partition: int, lake: Lake, judge: Judge, conflicts: ConflictFinder
@@ -70,59 +70,59 @@ class Lander:
         self._judge = judge
         self._conflicts = conflicts
 
-    def marked(self, known: Landed) -> Landed:
-        """How far landing has come: by the tables' marks, or ``known`` if that is further."""
-        return _further(known, self._marks())
+    def marked(self, previous: Landed) -> Landed:
+        """Returns the landing progress from the tables' marks, or ``previous`` if that is ahead."""
+        return _further(previous, self._marks())
 
-    def land(self, known: Landed, to: int) -> tuple[Landed, int]:
-        """Lands everything before ``to``; returns how far it has come, and the number of new rows.
+    def land(self, previous: Landed, to: int) -> tuple[Landed, int]:
+        """Lands all events before ``to``, and returns the progress and the new row count.
 
-        ``known`` is the result of an earlier call, or empty. Raises Conflict if another process
+        ``previous`` is the result of an earlier call, or empty. Raises Conflict if another process
         lands the partition at the same time, Unavailable if the lake's storage fails. What has
         landed stays and is not repeated.
         """
-        if known.whole >= to:
-            return known, 0
+        if previous.whole >= to:
+            return previous, 0
         marks = self._marks()
-        after = _further(known, marks)
+        after = _further(previous, marks)
         if after.whole >= to:
             return after, 0
-        todo = _Range(after, marks, to)
-        tables = self._accepted(todo)
+        pending = _Range(after, marks, to)
+        tables = self._accepted(pending)
         first = next(tables, None)
         if first is None:
-            self._store_letters(todo)
+            self._store_letters(pending)
         else:
             self._lake.create(self._rows)
-            data = chain([first], tables, self._letters_last(todo))
+            data = chain([first], tables, self._letters_last(pending))
             self._append(self._rows, data, marks.rows, to)
-        return Landed(max(after.rows, to), max(after.letters, to)), todo.rows
+        return Landed(max(after.rows, to), max(after.letters, to)), pending.rows
 
-    def _accepted(self, todo: _Range) -> Iterator[pa.Table]:
-        offset = todo.after.whole
-        while offset < todo.to:
-            block = self._judge(offset, min(BLOCK, todo.to - offset))
+    def _accepted(self, pending: _Range) -> Iterator[pa.Table]:
+        offset = pending.after.whole
+        while offset < pending.to:
+            block = self._judge(offset, min(BLOCK, pending.to - offset))
             if block is None:
                 return
             offset = block.end
             conflicts = self._conflicts.reasons(block)
-            letters = _from(block.letters(self._place, conflicts), todo.after.letters)
+            letters = _from(block.letters(self._place, conflicts), pending.after.letters)
             if letters.num_rows:
-                todo.letters.append(letters)
-            rows = _from(block.accepted, todo.after.rows)
+                pending.letters.append(letters)
+            rows = _from(block.accepted, pending.after.rows)
             if rows.num_rows:
-                todo.rows += rows.num_rows
+                pending.rows += rows.num_rows
                 yield rows
 
-    def _letters_last(self, todo: _Range) -> Iterator[pa.Table]:
+    def _letters_last(self, pending: _Range) -> Iterator[pa.Table]:
         """Stores the dead letters when all are known, just before the rows are committed."""
-        self._store_letters(todo)
+        self._store_letters(pending)
         yield from ()
 
-    def _store_letters(self, todo: _Range) -> None:
-        if todo.letters:
+    def _store_letters(self, pending: _Range) -> None:
+        if pending.letters:
             self._lake.create(self._letters)
-            self._append(self._letters, todo.letters, todo.marks.letters, todo.to)
+            self._append(self._letters, pending.letters, pending.marks.letters, pending.to)
 
     def _append(self, table: TableSpec, data: Any, mark: int, to: int) -> None:
         digest = f"{self._place}/{mark}"  # quotas recognize landed events by this form
@@ -138,7 +138,7 @@ class Lander:
 
 
 def landed_offsets(summaries: Sequence[Mapping[str, str]], source: Source) -> list[int]:
-    """For each partition, the end of the last landed events, by the marks of a source's tables."""
+    """Returns each partition's landed offset, from the marks in a source's table summaries."""
     return [
         max((int(summary.get(_mark_of(source, partition), 0)) for summary in summaries), default=0)
         for partition in range(source.partitions)
@@ -149,10 +149,10 @@ def _mark_of(source: Source, partition: int) -> str:
     return f"{MARK}{source.stream}.{partition}"
 
 
-def _further(one: Landed, other: Landed) -> Landed:
-    rows = max(one.rows, other.rows)
+def _further(left: Landed, right: Landed) -> Landed:
+    rows = max(left.rows, right.rows)
     # Without dead letters their mark does not move, but rows are committed after the letters.
-    return Landed(rows, max(one.letters, other.letters, rows))
+    return Landed(rows, max(left.letters, right.letters, rows))
 
 
 def _from(events: pa.Table, offset: int) -> pa.Table:

@@ -1,4 +1,4 @@
-"""The interface of the event log, and what all logs check: partitions of events."""
+"""The event log interface, and the checks and errors shared by its implementations."""
 
 from __future__ import annotations
 
@@ -47,21 +47,21 @@ class EventLog(Protocol):
         ``appended_at`` is the clock's time, or the last event's if the clock went back. Raises
         BadInput for a row that cannot be written as JSON, Conflict if another process appends to
         the partition and only one may, Unavailable if the storage fails. Nothing is added then.
-        Only if the answer of a server was lost, all rows may have been added, or may still be, but
-        never a part of them. An append of no rows returns the end once that is settled.
+        The exception is a lost server response: the append may still take effect, but never
+        partially. An empty append resolves any such pending append and returns the end offset.
         """
         ...
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
-        """Up to ``limit`` events from an offset on; none at the end of the log.
+        """Returns up to ``limit`` events starting at ``offset``; empty at the end of the log.
 
-        Raises DamagedData for an event that is not what was written, NotFound for an offset that
+        Raises DamagedData for a corrupted event, NotFound for an offset that
         retention has removed.
         """
         ...
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
-        """Erases the rows of these events for good; returns how many were not erased yet.
+        """Permanently erases these events' rows and returns the number newly erased.
 
         ``offsets`` are by partition. Each event keeps its offset and ``appended_at``; reading it
         yields an event that is ``erased`` and has NO_ROW. Other events and the ends do not change.
@@ -73,7 +73,7 @@ class EventLog(Protocol):
         ...
 
     def remains(self) -> tuple[str, ...]:
-        """What the storage itself keeps of erased data for a while, and until when."""
+        """Describes where the storage backend retains erased data, and for how long."""
         ...
 
     def end(self, partition: int) -> int:
@@ -91,33 +91,33 @@ def first_kept(log: EventLog, partition: int) -> int:
 
 
 def check_count(partitions: int) -> None:
-    """Raises BadInput unless a log can have so many partitions."""
+    """Raises BadInput if the partition count is less than 1."""
     if partitions < 1:
         raise BadInput(f"a log cannot have {partitions} partitions", "Use at least one.")
 
 
 def check_partition(partition: int, partitions: int) -> None:
-    """Raises NotFound unless a log of so many partitions has this one."""
+    """Raises NotFound if the partition number is out of range."""
     if not 0 <= partition < partitions:
         raise NotFound(f"the log has no partition {partition}", f"Use 0 to {partitions - 1}.")
 
 
 def removed(offset: int, first: int) -> NotFound:
-    """The error for an offset before the first event that is kept."""
-    return NotFound(f"event {offset} is no longer kept", f"Read from event {first} on.")
+    """Builds the error for an offset that retention has removed."""
+    return NotFound(f"event {offset} is no longer retained", f"Start reading at event {first}.")
 
 
 def missing(offset: int, kind: str, name: str) -> DamagedData:
-    """The error for an event that is lost although it is between others."""
+    """Builds the error for a gap in the log."""
     return DamagedData(
-        f"event {offset} is missing in {name}",
+        f"event {offset} is missing from {name}",
         f"Restore the {kind} from a backup. No event was skipped.",
     )
 
 
 def other_count(log: object, actual: object, partitions: int) -> Conflict:
-    """The error for a log that was created with another number of partitions."""
+    """Builds the error for a partition count mismatch."""
     return Conflict(
         f"the log {log} has {actual} partitions, not {partitions}",
-        "Open it with its own number, or start a new log: keys stay in their partition.",
+        "Use the original partition count or create a new log. Logs cannot be repartitioned.",
     )

@@ -16,7 +16,7 @@ from tondo.features.offline.lake import TableSpec
 from tondo.features.values.dtypes import to_arrow
 
 MESSAGE = "__message"
-"""The key under which a row of the log has the columns below."""
+"""The key in a log row that holds the original message's columns."""
 TOPIC, TOPIC_PARTITION, TOPIC_OFFSET = "__topic", "__topic_partition", "__topic_offset"
 KEY, VALUE, HEADERS, TIME = "__key", "__value", "__headers", "__message_time"
 FEED, NUMBER = "__feed", "__letter"
@@ -42,12 +42,12 @@ def letter_table(source: Source) -> TableSpec:
 
 
 def pack(data: bytes) -> str:
-    """Bytes as text for the log. Compression keeps a large message within the log's limits."""
+    """Encodes bytes as a string, compressed so that large messages fit in the log."""
     return b64encode(zlib.compress(data)).decode()
 
 
 def unpack(text: str) -> bytes:
-    """The bytes that were packed."""
+    """Decodes the output of ``pack``."""
     return zlib.decompress(b64decode(text))
 
 
@@ -57,6 +57,6 @@ def raw_bytes(message: Mapping[str, Any]) -> dict[str, bytes]:
 
 
 def with_messages(letters: pa.Table, messages: Sequence[Mapping[str, Any]]) -> pa.Table:
-    """Dead letters with the columns of their messages, which are null for an empty one."""
+    """Adds the original message columns to dead letters, with nulls for missing messages."""
     rows = pa.Table.from_pylist([{**each, **raw_bytes(each)} for each in messages], COLUMNS)
     return pa.table([*letters.columns, *rows.columns], [*letters.column_names, *COLUMNS.names])

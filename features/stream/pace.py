@@ -8,7 +8,7 @@ from collections.abc import Callable
 from tondo.features.durations import SECOND
 
 SETTLING = SECOND // 5
-"""How long an event waits that is joined with other streams: theirs may still be on their way."""
+"""The delay in µs before joining an event, so that other streams' in-flight events can arrive."""
 
 
 class Pace:
@@ -23,7 +23,7 @@ class Pace:
         self._flushed_at = timer()
 
     def is_due(self, is_behind: bool) -> bool:
-        """Whether to flush now. If so, the caller must do it."""
+        """Returns whether a flush is due. If True, the caller must flush."""
         now = self._timer()
         if is_behind and now - self._flushed_at < self._every_s:
             return False

@@ -98,7 +98,7 @@ class StreamProcessor:
 
     @property
     def source(self) -> Source:
-        """The definition that it follows."""
+        """The definition of the source being processed."""
         return self._source
 
     @property
@@ -165,7 +165,7 @@ class StreamProcessor:
         return rows
 
     def start_head(self, version: Version) -> None:
-        """Fills a version's head with what became available from its cut on, unless it has one.
+        """Builds a version's head from the events since its cut, unless the head exists.
 
         Raises NotFound for a view that this processor does not have.
         """
@@ -192,9 +192,9 @@ class StreamProcessor:
         return 0 if self._snapshots is None else self._snapshots.take(self._checkpoint)
 
     def stats(self) -> dict[str, Any]:
-        """Counts since the beginning of the log, and the progress; times are UTC µs.
+        """Returns cumulative event counts and progress. Times are UTC µs.
 
-        ``oldest`` is the time of the append of the first event in the last flush.
+        ``oldest`` is the append time of the first event in the last flush.
         """
         self._recover()
         return {
@@ -216,7 +216,7 @@ class StreamProcessor:
         self._checkpoint.close()
 
     def _load(self) -> None:
-        """Returns to the checkpoint; events that were not flushed will be read again."""
+        """Restores the state from the checkpoint. Unflushed events will be read again."""
         self._is_lost = True
         self._sentence()
         self._tally = metadata.saved_tally(self._checkpoint, first_kept(self._log, self._partition))
@@ -235,7 +235,7 @@ class StreamProcessor:
         self._is_lost = False
 
     def _sentence(self) -> None:
-        """Leaves out the event that killed the previous processes, if there is one."""
+        """Skips the event that crashed the previous processes, if any."""
         attempt = self._attempts.last(self._checkpoint.offset())
         if attempt.culprit is not None:
             _log.error("%s: event %s: %s", self._place, attempt.offset, attempt.sentence)
@@ -253,7 +253,7 @@ class StreamProcessor:
         return Generation(progress, algebra, self._checkpoint, excluded, joining)
 
     def _restored(self, progress: Progress) -> Generation | None:
-        """The generation as it was saved; None if it has to be built again."""
+        """Restores a saved generation, or returns None if it must be rebuilt."""
         try:
             return self._generation(progress)
         except NotFound:
@@ -262,7 +262,7 @@ class StreamProcessor:
             return None
 
     def _done(self, work: Callable[[], None]) -> bool:
-        """Does the work; if an event cannot be computed, undoes the reading and returns False."""
+        """Calls ``work``. If an event cannot be computed, rolls back and returns False."""
         try:
             work()
         except STORAGE as error:
@@ -275,7 +275,7 @@ class StreamProcessor:
         return True
 
     def _lose(self, error: Exception) -> None:
-        """Makes the next call return to the checkpoint; only a lack of memory leaves a suspect."""
+        """Forces a reload from the checkpoint. Only a MemoryError is blamed on an event."""
         self._is_lost = True
         if not isinstance(error, MemoryError):
             self._attempts.end()
@@ -286,23 +286,23 @@ class StreamProcessor:
         for view, algebra in self._algebras.items():
             partials = None if algebra.is_joined else shares(algebra, accepted)
             for generation in self._of(view):
-                chosen = self._selected(generation, block, accepted)
-                if chosen is None:
+                head_events = self._selected(generation, block, accepted)
+                if head_events is None:
                     continue
-                if partials is None or chosen is not accepted:
-                    generation.add(shares(algebra, chosen), chosen)
+                if partials is None or head_events is not accepted:
+                    generation.add(shares(algebra, head_events), head_events)
                 else:
-                    generation.add(partials, chosen)
+                    generation.add(partials, head_events)
         self._tally.add(block)
 
     def _selected(
         self, generation: Generation, block: Block, accepted: pa.Table
     ) -> pa.Table | None:
-        """The events for a generation; None if it has to be built again, at the next flush."""
+        """Returns a generation's events, or None if the next flush must rebuild it."""
         try:
             return generation.select(block, accepted)
         except Missed as error:
-            _log.warning("%s: %s is built again: %s", self._place, generation.version.view, error)
+            _log.warning("%s: rebuilding %s: %s", self._place, generation.version.view, error)
             del self._generations[generation.version]
             return None
 
@@ -333,7 +333,7 @@ class StreamProcessor:
         self._tally.add(block)
 
     def _tried(self, block: Block) -> list[tuple[Generation, Any, Any]]:
-        """The states after the event of a block, by generation; raises if it cannot be computed."""
+        """Computes each generation's states for a one-event block, without storing them."""
         accepted, states = block.accepted, []
         for view, algebra in self._algebras.items():
             if not algebra.is_joined:
@@ -350,7 +350,7 @@ class StreamProcessor:
         return [g for version, g in self._generations.items() if version.view == view]
 
     def _judged(self, events: Sequence[Event]) -> Block:
-        """The events with their outcomes, including duplicates."""
+        """Assigns an outcome to each event, detecting duplicates too."""
         block = self._screen(events)
         if not self._source.id_columns:
             return block

@@ -1,4 +1,4 @@
-"""Events from requests: typed like the rows of files, all refused if one is invalid, and appended.
+"""Validates and appends pushed events. One invalid event rejects the whole request.
 
 The stream's processor accepts every event that passes here, unless it is late or repeats an id.
 """
@@ -27,21 +27,23 @@ from tondo.features.values.naming import did_you_mean
 MAX_EVENTS = 10_000
 MANY = "events"
 """The key of a list of events in a JSON body; any other object is one event."""
-_SHAPE = f'Send one event as an object, {{"{MANY}": [{{…}}, …]}}, or NDJSON with an object a line.'
+_SHAPE = f'Send one event as an object, or several as {{"{MANY}": [{{…}}, …]}} or as NDJSON.'
 Rows = Sequence[Mapping[str, Any]]
 _Waiting = tuple[Rows, "Future[int]"]
 
 
 def read_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
-    """The events of a body: a JSON object, a list of them, or NDJSON if ``lines``.
+    """Parses a request body: a JSON object, a list of objects, or NDJSON if ``lines``.
 
     Raises BadInput, naming the row, for anything else, for no events, and for more than MAX_EVENTS.
     """
     events = list(_of_lines(body)) if lines else _of_json(body)
     if not events:
-        raise BadInput("the body has no event", _SHAPE)
+        raise BadInput("the request body has no events", _SHAPE)
     if len(events) > MAX_EVENTS:
-        raise BadInput(f"{len(events)} events in one request", f"Send at most {MAX_EVENTS:,}.")
+        raise BadInput(
+            f"too many events in one request: {len(events)}", f"Send at most {MAX_EVENTS:,}."
+        )
     for number, event in enumerate(events, 1):
         if type(event) is not dict:
             raise BadInput(f"row {number} is not a JSON object", _SHAPE)
@@ -54,12 +56,11 @@ def typed_events(
     latest: int,
     remarks: Remarks | None = None,
 ) -> pa.Table:
-    """The events in the source's types; a column that an event leaves out is null.
+    """Converts events to the source's column types. Omitted fields become null.
 
-    ``latest`` is the latest ``available_at`` that is accepted, UTC µs. ``remarks`` collects
-    decisions about values. Raises BadInput, naming row
-    and field, for a value of another type, a time without a zone, an unknown field, and an event
-    that no processor would accept.
+    ``latest`` is the maximum accepted ``available_at``, in UTC µs. ``remarks`` collects notes on
+    how values were interpreted. Raises BadInput, naming the row and field, for a wrong type, a time
+    without a zone, an unknown field, or an event that the processor would reject.
     """
     schema, fields = source.columns, source.given_columns
     for number, event in enumerate(events, 1):
@@ -67,7 +68,7 @@ def typed_events(
             continue
         for name in set(names_of(event, fields)).difference(fields):
             raise BadInput(
-                f"{source.name}, row {number}: there is no field {name!r}",
+                f"{source.name}, row {number}: unknown field {name!r}",
                 did_you_mean(name, fields, "fields"),
             )
     piece = Piece({name: values_of(events, name) for name in fields}, len(events))
@@ -91,7 +92,7 @@ def _of_lines(body: bytes) -> Iterator[Any]:
 
 
 def _parse(text: bytes, position: str) -> Any:
-    """The value in a JSON text. Raises BadInput if it is invalid or has two values for a key."""
+    """Parses JSON. Raises BadInput if it is invalid or has a duplicate key."""
     try:
         value = parse_json(text)
         repeated = repeated_keys(text) if may_repeat_keys(text, value) else []
@@ -100,25 +101,25 @@ def _parse(text: bytes, position: str) -> Any:
     if repeated:
         raise BadInput(
             f"{position} has an object with two values for {repeated[0]!r}",
-            "Remove one of them. To send several events, give each an object of its own.",
+            "Remove the duplicate key. To send several events, use one object per event.",
         )
     return value
 
 
 def _check_times(source: Source, rows: pa.Table, latest: int) -> None:
-    name, known = source.event_time, source.available_at
-    empty = pc.index(rows.column(name).is_null(), True).as_py()
-    if empty >= 0:
+    name, available_column = source.event_time, source.available_at
+    null_row = pc.index(rows.column(name).is_null(), True).as_py()
+    if null_row >= 0:
         raise BadInput(
-            f"{source.name}, row {empty + 1}: {name!r} is missing",
-            "Add when the event happened, with a time zone, such as 2013-01-01T10:00:00Z.",
+            f"{source.name}, row {null_row + 1}: {name!r} is missing",
+            "Add the event time with a time zone, such as 2013-01-01T10:00:00Z.",
         )
-    available = rows.column(known).cast(pa.int64())
-    ahead = pc.index(pc.fill_null(pc.greater(available, latest), False), True).as_py()
-    if ahead >= 0:
+    available = rows.column(available_column).cast(pa.int64())
+    future_row = pc.index(pc.fill_null(pc.greater(available, latest), False), True).as_py()
+    if future_row >= 0:
         raise BadInput(
-            f"{source.name}, row {ahead + 1}: {known!r} is too far in the future",
-            "Check the sender's clock, or leave the field out to use the time of the append.",
+            f"{source.name}, row {future_row + 1}: {available_column!r} is too far in the future",
+            "Check the sender's clock, or omit the field to use the append time.",
         )
 
 
@@ -142,46 +143,46 @@ class SharedAppender:
         Raises the errors of the log, and Unavailable, with nothing appended, if earlier appends
         take longer than ``patience_s``.
         """
-        mine: Future[int] = Future()
+        future: Future[int] = Future()
         with self._mutex:
-            self._waiting.append((rows, mine))
+            self._waiting.append((rows, future))
         if self._turn.acquire(timeout=self._patience_s):
             try:
                 self._append_waiting()
             finally:
                 self._turn.release()
-        elif self._withdrawn(mine):
+        elif self._withdrawn(future):
             raise Unavailable("the log is overloaded", "Try again: no event was appended.")
-        return mine.result()
+        return future.result()
 
-    def _withdrawn(self, mine: Future[int]) -> bool:
+    def _withdrawn(self, future: Future[int]) -> bool:
         """Removes the rows from the queue; returns False if they are already being appended."""
         with self._mutex:
             before = len(self._waiting)
-            self._waiting = [waiting for waiting in self._waiting if waiting[1] is not mine]
+            self._waiting = [waiting for waiting in self._waiting if waiting[1] is not future]
             return len(self._waiting) < before
 
     def _append_waiting(self) -> None:
         with self._mutex:
-            together, self._waiting = self._waiting, []
-        if together and not self._appended(together):
-            for one in together:  # an invalid row must not affect the rows of other calls
-                self._appended([one])
+            batch, self._waiting = self._waiting, []
+        if batch and not self._appended(batch):
+            for call in batch:  # an invalid row must not affect the rows of other calls
+                self._appended([call])
 
-    def _appended(self, together: Sequence[_Waiting]) -> bool:
-        """Appends and answers all calls; returns False if one of several has invalid rows."""
-        rows = [row for some, _ in together for row in some]
+    def _appended(self, batch: Sequence[_Waiting]) -> bool:
+        """Appends a batch and resolves its futures. False means retry each call separately."""
+        rows = [row for call_rows, _ in batch for row in call_rows]
         try:
-            first = self._in_one_piece(rows) - len(rows)
+            offset = self._in_one_piece(rows) - len(rows)
         except BaseException as error:
-            if isinstance(error, BadInput) and len(together) > 1:
+            if isinstance(error, BadInput) and len(batch) > 1:
                 return False
-            for _, answer in together:
-                answer.set_exception(error)
+            for _, future in batch:
+                future.set_exception(error)
             return True
-        for some, answer in together:
-            answer.set_result(first)
-            first += len(some)
+        for call_rows, future in batch:
+            future.set_result(offset)
+            offset += len(call_rows)
         return True
 
     def _in_one_piece(self, rows: Rows) -> int:

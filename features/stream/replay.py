@@ -55,14 +55,14 @@ class Replay:
         were accepted before this view existed. ``removed`` returns the generation's events that the
         log no longer has, in blocks of limited size.
         """
-        without = saved_left_out(self._checkpoint, view)
+        skipped = saved_left_out(self._checkpoint, view)
         is_suspect = start < self._attempts.suspect_until(view)
         self._attempts.begin(end, view)
 
         def blocks(limit: int) -> Iterator[Block]:
-            lost = {offset for offset in without if offset < start}
+            lost = {offset for offset in skipped if offset < start}
             earlier = (b for b in removed(1 if lost else limit) if b.end - 1 not in lost)
-            return chain(earlier, self._blocks(start, end, limit, without))
+            return chain(earlier, self._blocks(start, end, limit, skipped))
 
         generation = None if is_suspect else self._filled(new(), blocks(BLOCK))
         if generation is None:
@@ -72,7 +72,7 @@ class Replay:
         return generation
 
     def _filled(self, generation: Generation, blocks: Iterator[Block]) -> Generation | None:
-        """The generation with the accepted events of these blocks; None if one of them fails."""
+        """Adds the blocks' accepted events to a generation. Returns None if any event fails."""
         try:
             for block in blocks:
                 events = generation.select(block, block.accepted)
@@ -85,7 +85,7 @@ class Replay:
         return generation
 
     def _filled_carefully(self, generation: Generation, blocks: Iterator[Block]) -> Generation:
-        """The same from blocks of one event each, without those that cannot be computed."""
+        """Adds single-event blocks to a generation, skipping events that fail."""
         for block in blocks:
             events = generation.select(block, block.accepted)
             try:
@@ -95,14 +95,14 @@ class Replay:
                 raise
             except Exception as error:
                 view, offset = generation.version.view, block.end - 1
-                _log.warning("left out of %s: event %s: %s", view, offset, why(error))
+                _log.warning("view %s skipped event %s: %s", view, offset, why(error))
                 continue
             generation.put(states, events)
         return generation
 
-    def _blocks(self, start: int, end: int, limit: int, without: frozenset[int]) -> Iterator[Block]:
-        """The judged events, except those that are left out."""
-        for stop in [*sorted(offset for offset in without if start <= offset < end), end]:
+    def _blocks(self, start: int, end: int, limit: int, skipped: frozenset[int]) -> Iterator[Block]:
+        """Yields blocks of classified events, excluding the skipped offsets."""
+        for stop in [*sorted(offset for offset in skipped if start <= offset < end), end]:
             while start < stop:
                 block = self._judge(start, min(limit, stop - start))
                 if block is None:
@@ -113,7 +113,7 @@ class Replay:
 
 
 def why(error: Exception) -> str:
-    """The reason that a dead letter gives for an event that cannot be computed."""
+    """Formats the dead letter reason for an event that cannot be computed."""
     return shortened(f"cannot be computed: {type(error).__name__}: {error}")
 
 

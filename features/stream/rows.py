@@ -29,7 +29,7 @@ _HINT = (
 
 
 def pack_rows(rows: Sequence[Mapping[str, Any]]) -> list[Packed]:
-    """Every row as bytes. Raises BadInput, naming its number, if one cannot be written."""
+    """Serializes rows. Raises BadInput with the row number if a row is not serializable."""
     return [_pack(number, row) for number, row in enumerate(rows)]
 
 
@@ -43,7 +43,7 @@ def as_rows(rows: pa.Table) -> list[dict[str, Any]]:
 
 
 def unpack_row(payload: bytes, escaped: bool) -> dict[str, Any]:
-    """The row that was packed; tuples become lists."""
+    """Deserializes a packed row. Tuples come back as lists."""
     row: dict[str, Any] = orjson.loads(payload)
     return {name: _unescape(value) for name, value in row.items()} if escaped else row
 

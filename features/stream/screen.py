@@ -79,8 +79,8 @@ class Block:
         """
         conflicts = conflicts or {}
         dead = np.isin(self.outcomes, (LATE, MALFORMED, REFUSED))
-        kept = [row for row in self.reasons if self.outcomes[row] == ACCEPTED]
-        dead[[*kept, *conflicts]] = True
+        flagged_rows = [row for row in self.reasons if self.outcomes[row] == ACCEPTED]
+        dead[[*flagged_rows, *conflicts]] = True
         rows = np.flatnonzero(dead).tolist()
         reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
         letters = self._of(dead).append_column(REASON, pa.array(reasons, pa.string()))
@@ -101,16 +101,16 @@ class Block:
         counted = np.bincount(self.outcomes, minlength=len(OUTCOMES)).tolist()
         return dict(zip(OUTCOMES, counted, strict=False))
 
-    def _of(self, chosen: npt.NDArray[np.bool_]) -> pa.Table:
-        return self.events if chosen.all() else self.events.filter(pa.array(chosen))
+    def _of(self, mask: npt.NDArray[np.bool_]) -> pa.Table:
+        return self.events if mask.all() else self.events.filter(pa.array(mask))
 
 
 POSITIONS = "__positions"
-"""The column of the rows between events that say how far another log was read."""
+"""The column in marker rows that records the read positions in an external topic."""
 PROBLEM = "__problem"
-"""The column of rows in the log that says why a message of another log is no event."""
+"""The log column that records why an external message is not a valid event."""
 OUTCOME = "__outcome"
-"""The outcome of a row with a PROBLEM that is not malformed, but late or refused."""
+"""The log column that marks a row with a PROBLEM as late or refused rather than malformed."""
 
 
 class Screen:
@@ -137,7 +137,7 @@ class Screen:
         self._columns = source.columns
 
     def __call__(self, events: Sequence[Event]) -> Block:
-        """One or more events with their outcomes."""
+        """Converts a non-empty sequence of events to a block with an outcome for each."""
         reasons = {
             row: reason
             for row, event in enumerate(events)
@@ -206,22 +206,22 @@ def _typed(name: str, values: list[Any], dtype: DType, reasons: dict[int, str]) 
             return _exact(values, dtype)
         except (pa.ArrowInvalid, OverflowError, UnicodeEncodeError):
             pass  # one value does not fit; it is found below
-    kept = list(values)
+    valid_values = list(values)
     for row, value in enumerate(values):
         try:
-            kept[row] = _checked(name, value, dtype)
+            valid_values[row] = _checked(name, value, dtype)
         except (BadInput, pa.ArrowInvalid, OverflowError, TypeError, UnicodeEncodeError) as error:
-            kept[row] = None
+            valid_values[row] = None
             reasons.setdefault(row, shortened(getattr(error, "what", f"{name}: {error}")))
-    return _exact(kept, dtype)
+    return _exact(valid_values, dtype)
 
 
 def _exact(values: list[Any], dtype: DType) -> pa.Array:
     array = pa.array(values, pa.int64() if dtype == "time" else to_arrow(dtype))
     if dtype != "time":
         return array
-    least, most = pc.min_max(array).as_py().values()
-    if least is not None and (least < _FIRST_TIME or most > _LAST_TIME):
+    earliest, latest = pc.min_max(array).as_py().values()
+    if earliest is not None and (earliest < _FIRST_TIME or latest > _LAST_TIME):
         raise pa.ArrowInvalid("a time is outside the years 1 to 9999")
     return array.cast(to_arrow("time"))
 
@@ -236,20 +236,20 @@ def _checked(name: str, value: Any, dtype: DType) -> Any:
 
 
 def shortened(text: str) -> str:
-    """A reason as short as dead letters have it."""
+    """Truncates a reason to the maximum length stored in a dead letter."""
     return text if len(text) <= _SHOWN else f"{text[:_SHOWN]}…"
 
 
 def _micros(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_]]:
     """A time column as µs (0 for null), and a mask of the values that are not null."""
-    is_known = np.asarray(column.is_valid().to_numpy(zero_copy_only=False))
-    whole = column.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
-    return np.asarray(whole), is_known
+    is_valid = np.asarray(column.is_valid().to_numpy(zero_copy_only=False))
+    values = column.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
+    return np.asarray(values), is_valid
 
 
 def _available(
     declared: pa.Array, appended: npt.NDArray[np.int64], refused: npt.NDArray[np.bool_]
 ) -> pa.Array:
     """When each event became available: at its append. Refused events keep their own time."""
-    known = pa.array(appended, pa.int64()).cast(to_arrow("time"))
-    return pc.if_else(pa.array(refused), declared, known) if refused.any() else known
+    append_times = pa.array(appended, pa.int64()).cast(to_arrow("time"))
+    return pc.if_else(pa.array(refused), declared, append_times) if refused.any() else append_times

@@ -3,7 +3,7 @@
 ::
 
     file    mark (64 bytes), record, record, …        named after the offset of its first event
-    mark    magic, the place after the last durable record, checksum
+    mark    magic, the position after the last durable record, checksum
     record  CRC-32, length, appended_at, flags, the row as JSON (blanks if it was erased)
 
 The mark is moved once the records before it are on disk, so readers that stop there see only
@@ -43,7 +43,7 @@ _RESTORE = "Restore the file from a backup. No event was skipped."
 
 
 class Place(NamedTuple):
-    """A place between records: the next offset, its byte, and when the last event was appended."""
+    """A position between records: the next offset, its byte position and the last append time."""
 
     offset: int
     position: int
@@ -71,7 +71,7 @@ class Record(NamedTuple):
 
     @property
     def after(self) -> Place:
-        """The place after it."""
+        """The position after this record."""
         return Place(self.offset + 1, self.end, self.appended_at)
 
 
@@ -90,26 +90,26 @@ def first_offset(path: Path) -> int:
     return int(path.stem)
 
 
-def encode_mark(place: Place, first: int) -> bytes:
-    """The first bytes of a segment that is durable up to a place."""
-    body = _MARK.pack(_MAGIC, *place)
+def encode_mark(mark: Place, first: int) -> bytes:
+    """Encodes the header of a segment that is durable up to the given position."""
+    body = _MARK.pack(_MAGIC, *mark)
     return body + _CHECKSUM.pack(crc32(body, first & 0xFFFFFFFF))
 
 
 def read_mark(fd: int, path: Path) -> Place:
-    """The place up to which a segment is durable. Raises DamagedData if the mark is invalid."""
+    """Returns the end of a segment's durable data. Raises DamagedData for an invalid mark."""
     first = first_offset(path)
     for _ in range(_TRIES):  # a mark that is being written may be read in part
         data = os.pread(fd, _MARK.size + _CHECKSUM.size, 0)
         if len(data) == _MARK.size + _CHECKSUM.size:
-            place = Place(*_MARK.unpack_from(data)[1:])
-            if data == encode_mark(place, first):
-                return place
+            mark = Place(*_MARK.unpack_from(data)[1:])
+            if data == encode_mark(mark, first):
+                return mark
     raise DamagedData(f"the mark at the beginning of {path} is damaged", _RESTORE)
 
 
 def encode_records(rows: Sequence[Packed], start: Place, appended_at: int) -> tuple[bytes, Place]:
-    """The bytes that one append writes at a place, and the place after them."""
+    """Encodes one append at ``start``, and returns its bytes and end position."""
     parts: list[bytes] = []
     final = len(rows) - 1
     for number, (payload, escaped) in enumerate(rows):
@@ -133,47 +133,47 @@ def erased_record(record: Record) -> tuple[int, bytes]:
 
 
 def records(fd: int, path: Path, start: Place, stop: int) -> Iterator[Record]:
-    """The records from a place to a byte. Raises DamagedData, naming file and offset."""
-    offset, position, least = start.offset, start.position, _CHUNK_BYTES[0]
+    """Yields records from ``start`` to the byte ``stop``. Raises DamagedData on corruption."""
+    offset, position, chunk_bytes = start.offset, start.position, _CHUNK_BYTES[0]
     while position < stop:
-        chunk = _chunk(fd, position, min(least, stop - position), stop)
-        least = min(2 * least, _CHUNK_BYTES[1])
-        view, at, size = memoryview(chunk), 0, len(chunk)
-        while at + _RECORD.size <= size:
-            checksum, length, appended_at, flags = _RECORD.unpack_from(chunk, at)
-            end = at + _RECORD.size + length
+        chunk = _chunk(fd, position, min(chunk_bytes, stop - position), stop)
+        chunk_bytes = min(2 * chunk_bytes, _CHUNK_BYTES[1])
+        view, cursor, size = memoryview(chunk), 0, len(chunk)
+        while cursor + _RECORD.size <= size:
+            checksum, length, appended_at, flags = _RECORD.unpack_from(chunk, cursor)
+            end = cursor + _RECORD.size + length
             if end > size:
                 break
-            if crc32(view[at + 4 : end], offset & 0xFFFFFFFF) != checksum or not length:
-                raise _damaged(path, offset, position + at)
-            payload = chunk[at + _RECORD.size : end]
+            if crc32(view[cursor + 4 : end], offset & 0xFFFFFFFF) != checksum or not length:
+                raise _damaged(path, offset, position + cursor)
+            payload = chunk[cursor + _RECORD.size : end]
             yield Record(offset, appended_at, payload, flags, position + end)
-            offset, at = offset + 1, end
-        if at == 0:  # not even one complete record
+            offset, cursor = offset + 1, end
+        if cursor == 0:  # not even one complete record
             raise _damaged(path, offset, position)
-        position += at
+        position += cursor
 
 
-def _chunk(fd: int, position: int, least: int, stop: int) -> bytes:
+def _chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
     """Bytes of the file: as many as requested, or more if their first record is longer."""
-    chunk = os.pread(fd, least, position)
+    chunk = os.pread(fd, min_bytes, position)
     if len(chunk) < _RECORD.size:
         return chunk
     needed = _RECORD.size + int(_RECORD.unpack_from(chunk)[1])
-    whole = len(chunk) < needed <= stop - position
-    return os.pread(fd, needed, position) if whole else chunk
+    needs_more = len(chunk) < needed <= stop - position
+    return os.pread(fd, needed, position) if needs_more else chunk
 
 
 def _damaged(path: Path, offset: int, position: int) -> DamagedData:
-    what = f"event {offset} in {path} (byte {position}) is not what was written"
+    what = f"event {offset} in {path} (byte {position}) is corrupted"
     return DamagedData(what, _RESTORE)
 
 
 class Segment:
-    """One file to read from, with an index of its events.
+    """Reads one segment file, using a sparse index.
 
-    The index has a place every 64 KiB, as far as the file was read, and the place where the last
-    read ended, so that continuing from there only reads what is new.
+    The index has an entry for every 64 KiB read so far. A cursor records where the last read ended,
+    so sequential reads scan only new data.
     """
 
     def __init__(self, path: Path) -> None:
@@ -183,7 +183,7 @@ class Segment:
         self._cursor = self._index[0]
 
     def end(self) -> Place:
-        """The place after its last durable event."""
+        """Returns the position after the last durable event."""
         with self._opened() as fd:
             return read_mark(fd, self.path)
 
@@ -194,8 +194,8 @@ class Segment:
             events: list[Event] = []
             if offset < end.offset:
                 start = self._before_offset(offset)
-                behind = islice(self._walk(fd, start, end), offset - start.offset, None)
-                for record in islice(behind, limit):
+                remaining = islice(self._walk(fd, start, end), offset - start.offset, None)
+                for record in islice(remaining, limit):
                     escaped = record.flags & _ESCAPED != 0
                     row = NO_ROW if record.erased else unpack_row(record.payload, escaped)
                     events.append(Event(record.offset, record.appended_at, row))
@@ -207,18 +207,18 @@ class Segment:
         """The first offset of an event appended then or later, or the offset after the last."""
         with self._opened() as fd:
             end = read_mark(fd, self.path)
-            place = bisect_left(self._index, appended_at, key=lambda known: known.before) - 1
+            index = bisect_left(self._index, appended_at, key=lambda entry: entry.before) - 1
             later = (
                 record.offset
-                for record in self._walk(fd, self._index[max(place, 0)], end)
+                for record in self._walk(fd, self._index[max(index, 0)], end)
                 if record.appended_at >= appended_at
             )
             return next(later, end.offset)
 
     def _before_offset(self, offset: int) -> Place:
-        known = bisect_right(self._index, offset, key=lambda place: place.offset) - 1
+        index = bisect_right(self._index, offset, key=lambda entry: entry.offset) - 1
         cursor = self._cursor
-        return max(self._index[known], cursor) if cursor.offset <= offset else self._index[known]
+        return max(self._index[index], cursor) if cursor.offset <= offset else self._index[index]
 
     def _walk(self, fd: int, start: Place, end: Place) -> Iterator[Record]:
         offset = start.offset
@@ -236,7 +236,9 @@ class Segment:
             try:
                 fd = os.open(self.path, os.O_RDONLY)
             except FileNotFoundError:
-                raise NotFound(f"{self.path} is gone", "Read from a later offset.") from None
+                raise NotFound(
+                    f"log segment {self.path} not found", "Read from a later offset."
+                ) from None
             try:
                 yield fd
             finally:

@@ -59,10 +59,10 @@ class _Record(NamedTuple):
 
 
 class Snapshots:
-    """The snapshots of one partition; ``folder`` has their records, unless ``marks`` are elsewhere.
+    """A partition's snapshots. Their records are stored in ``marks``, by default in ``folder``.
 
-    If two processes take snapshots of the partition at the same time, the later offset counts.
-    Every method raises Unavailable if the storage fails.
+    If two processes take a snapshot concurrently, the later offset wins. Every method raises
+    Unavailable if the storage fails.
     """
 
     def __init__(self, folder: Path, artifacts: Artifacts, marks: Marks | None = None) -> None:
@@ -76,11 +76,11 @@ class Snapshots:
         return max((record.offset for record in self._records()), default=0)
 
     def take(self, checkpoint: Checkpoint) -> int:
-        """Stores a copy of a checkpoint, unless one is as recent; returns the latest offset."""
+        """Snapshots a checkpoint if it has advanced, and returns the latest snapshot's offset."""
         with self._taking:
-            known = self.offset()
-            if checkpoint.offset() <= known:
-                return known
+            latest = self.offset()
+            if checkpoint.offset() <= latest:
+                return latest
             with checkpoint.copied() as copy:
                 with Checkpoint(copy) as copied:
                     offset = copied.offset()
@@ -103,7 +103,7 @@ class Snapshots:
         return False
 
     def take_over(self, other: Snapshots) -> None:
-        """Stores the latest intact snapshot of the same partition that another place has."""
+        """Copies the partition's latest intact snapshot from another store."""
         for record in other._records():
             if record.offset <= self.offset():
                 return
@@ -114,7 +114,7 @@ class Snapshots:
     def erase(self, unwanted: Unwanted, traces: Sequence[bytes]) -> int:
         """Removes cells from all snapshots as ``erase_cells`` does; returns how many there were."""
         copy, cells, clean = self._folder / "copy", 0, []
-        with storage(self._folder, "store of snapshots"):
+        with storage(self._folder, "snapshot store"):
             shutil.rmtree(copy, ignore_errors=True)
             for offset, digest in self._records():
                 try:
@@ -130,11 +130,11 @@ class Snapshots:
 
     def _store(self, offset: int, file: Path) -> None:
         new = _Record(offset, self._artifacts.put(file))
-        with storage(self._folder, "store of snapshots"):
+        with storage(self._folder, "snapshot store"):
             self._keep(sorted({new, *self._records()}, reverse=True)[:_KEPT])
 
     def _keep(self, records: Sequence[_Record]) -> None:
-        """Writes records, removes all others, and then the files that only those named."""
+        """Replaces the stored records, then deletes files that are no longer referenced."""
         former = [record.name for record in self._records()]
         if records or former:
             self._marks.keep([record.name for record in records], former)
@@ -147,7 +147,7 @@ class Snapshots:
 
 
 def open_checkpoint(path: Path, snapshots: Snapshots) -> Checkpoint:
-    """The checkpoint in a folder, replaced by a snapshot if it is older, damaged or missing.
+    """Opens a checkpoint, restoring it from a snapshot if it is stale, damaged or missing.
 
     Events that are in neither are read from the log again. Raises the same errors as Checkpoint,
     except for damage.
@@ -164,15 +164,15 @@ def open_checkpoint(path: Path, snapshots: Snapshots) -> Checkpoint:
         return checkpoint
     checkpoint.close()
     if snapshots.restore(path, offset):
-        _log.info("replaced the checkpoint %s at offset %s by a later snapshot", path, offset)
+        _log.info("replaced the checkpoint %s at offset %s with a newer snapshot", path, offset)
     return Checkpoint(path)
 
 
 class Marks(Protocol):
-    """A set of names."""
+    """A durable set of names, stored as empty marker files."""
 
     def names(self) -> list[str]:
-        """All names, in any order, among those of other files."""
+        """Returns all names in arbitrary order. May include the names of unrelated files."""
         ...
 
     def keep(self, names: Collection[str], former: Collection[str]) -> None:
@@ -181,7 +181,7 @@ class Marks(Protocol):
 
 
 class FolderMarks(Marks):
-    """Implements Marks in a folder; one that does not exist has no names and gets none."""
+    """Stores marks in a local folder. A missing folder reads as empty and ignores writes."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -200,7 +200,7 @@ class FolderMarks(Marks):
 
 
 class StorageMarks(Marks):
-    """Implements Marks on an object storage."""
+    """Stores marks in object storage."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage

@@ -11,15 +11,15 @@ from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
 
 CACHED_ENTITIES = 100_000
-"""The most states that are kept in memory between flushes."""
+"""The maximum number of states cached in memory between flushes."""
 Changes: TypeAlias = Mapping[str, Sequence[Cell]]
-"""New values by space of the checkpoint."""
+"""New values, by checkpoint space."""
 
 
 class States:
-    """The states in one space of a checkpoint; changed ones are kept here until ``saved``.
+    """A write-back cache of the entity states in one checkpoint space.
 
-    ``touched`` are the keys of those that changed.
+    ``touched`` holds the keys changed since the last call to ``saved``.
     """
 
     def __init__(self, slots: Slots, checkpoint: Checkpoint, space: str) -> None:
@@ -29,7 +29,7 @@ class States:
         self._by_key: dict[bytes, EntityState] = {}
 
     def of(self, keys: Collection[bytes]) -> dict[bytes, EntityState]:
-        """The states of at least these entities, which the caller may change."""
+        """Loads these entities' states into the cache, and returns the whole mutable cache."""
         states, slots = self._by_key, self._slots
         missing = [key for key in keys if key not in states]
         for key, raw in zip(missing, self._checkpoint.get(self.space, missing), strict=True):
@@ -37,7 +37,10 @@ class States:
         return states
 
     def settled(self) -> tuple[list[Cell], list[Cell]]:
-        """The changed entities, each as of just after its newest event: packed, and whole."""
+        """Returns the changed entities' packed heads and their full serialized states.
+
+        Each state is settled as of just after its newest event.
+        """
         cells, states = [], []
         for key in sorted(self.touched):
             state = self._by_key[key]

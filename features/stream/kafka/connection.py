@@ -1,4 +1,4 @@
-"""The connection to Kafka: access, settings of clients, deadlines, and errors with hints."""
+"""Kafka connections: credentials, client settings, deadlines and error translation."""
 
 from __future__ import annotations
 
@@ -20,29 +20,29 @@ _AGAIN_S = 60
 _DURATION = re.compile(r"after \d+ms ")
 _HINT = "Check that the brokers in stream.kafka_servers, or in the source's address, are reachable."
 _HINTS = {
-    "authorization failed": "Let the user of stream.kafka_user create, describe, configure, read "
-    "and write topics, and write with transactions, for names with the prefix stream.log_prefix.",
+    "authorization failed": "Allow stream.kafka_user to create, describe, configure, read "
+    "and write topics, and to use transactions, for names that start with stream.log_prefix.",
     "authentication fail": "Check stream.kafka_user, stream.kafka_password_file and "
     "stream.kafka_mechanism.",
-    "plaintext broker": "Set stream.kafka_tls to false: the brokers do not speak TLS at this port.",
+    "plaintext broker": "Set stream.kafka_tls to false: the brokers do not use TLS on this port.",
     "alert bad certificate": "Set stream.kafka_certificate_file and stream.kafka_key_file: the "
-    "brokers demand a certificate.",
+    "brokers require a client certificate.",
     "certificate required": "Set stream.kafka_certificate_file and stream.kafka_key_file: the "
-    "brokers demand a certificate.",
-    "certificate": "Set stream.kafka_ca_file to the authority of the brokers' certificates, and "
-    "use the host names that are in them.",
-    "apiversion_query": "If the brokers speak TLS at this port, set stream.kafka_tls to true. "
-    "Otherwise check that they run.",
+    "brokers require a client certificate.",
+    "certificate": "Set stream.kafka_ca_file to the CA that signed the brokers' certificates, and "
+    "use the host names in those certificates.",
+    "apiversion_query": "If the brokers use TLS on this port, set stream.kafka_tls to true. "
+    "Otherwise check that they are running.",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How brokers are reached: with TLS or without, as a user or as nobody.
+    """TLS and authentication settings for Kafka brokers.
 
-    ``password_file`` contains only the password. ``ca_file`` has the authority of the brokers'
-    certificates, if the system does not know it. ``certificate_file`` and ``key_file`` identify the
-    client to brokers that demand a certificate. All are in PEM format.
+    ``password_file`` contains only the password. ``ca_file`` is the brokers' CA certificate, if the
+    system does not trust it. ``certificate_file`` and ``key_file`` identify the client for mutual
+    TLS. Certificates and keys are in PEM format.
     """
 
     tls: bool = False
@@ -54,7 +54,7 @@ class Access:
     key_file: str = ""
 
     def settings(self) -> dict[str, str]:
-        """The settings of a client. Raises BadInput if a file cannot be read."""
+        """Returns the client's security settings. Raises BadInput if a file cannot be read."""
         protocol = ("SASL_" if self.user else "") + ("SSL" if self.tls else "PLAINTEXT")
         files = {
             "ssl.ca.location": self.ca_file,
@@ -65,7 +65,7 @@ class Access:
         for path in settings.values():
             _read(path, "Use a file in PEM format.")
         if self.user:
-            password = _read(self.password_file, "Put the password, alone on one line, into it.")
+            password = _read(self.password_file, "The file must contain only the password.")
             settings |= {
                 "sasl.mechanism": self.mechanism,
                 "sasl.username": self.user,
@@ -78,33 +78,33 @@ def _read(path: str, hint: str) -> str:
     try:
         return Path(path).read_text()
     except OSError as error:
-        raise BadInput(f"a file for Kafka cannot be read: {error}", hint) from None
+        raise BadInput(f"cannot read a Kafka credentials file: {error}", hint) from None
 
 
-def unavailable(what: str, why: object) -> Unavailable:
-    """The error for a request that the brokers did not fulfil."""
-    return Unavailable(f"{what} does not answer: {why}", _hint(str(why)) or _HINT)
+def unavailable(target: str, reason: object) -> Unavailable:
+    """Builds the error for a failed broker request."""
+    return Unavailable(f"{target} is not responding: {reason}", _hint(str(reason)) or _HINT)
 
 
 @contextmanager
-def answering(what: str) -> Iterator[None]:
-    """Translates errors of Kafka into Unavailable."""
+def answering(target: str) -> Iterator[None]:
+    """Translates Kafka errors into Unavailable."""
     try:
         yield
     except KafkaException as error:
-        raise unavailable(what, error.args[0].str()) from error
+        raise unavailable(target, error.args[0].str()) from error
 
 
 def _hint(text: str) -> str | None:
-    return next((hint for sign, hint in _HINTS.items() if sign in text.lower()), None)
+    return next((hint for phrase, hint in _HINTS.items() if phrase in text.lower()), None)
 
 
 class Connection:
-    """The address of the brokers, the longest time of a call in seconds, and how to get access.
+    """Broker addresses, credentials and the call timeout in seconds.
 
-    It is also the log of Kafka's clients, and remembers why a broker refused them. Clients try
-    again for ever, many times a second, and their calls fail only because the time is up. So each
-    message reaches the log of this process once a minute.
+    Also acts as the Kafka clients' logger, to capture why a broker rejected them: clients retry
+    forever and report only a timeout. They retry many times a second, so each distinct message is
+    logged at most once a minute.
     """
 
     def __init__(self, servers: str, timeout_s: float, access: Access) -> None:
@@ -112,8 +112,8 @@ class Connection:
         self._refusal: str | None = None
         self._logged: dict[str, float] = {}
 
-    def settings(self, **more: Any) -> dict[str, Any]:
-        """The settings of a client."""
+    def settings(self, **overrides: Any) -> dict[str, Any]:
+        """Returns the configuration for a Kafka client."""
         return {
             "bootstrap.servers": self._servers,
             "reconnect.backoff.ms": 20,
@@ -123,7 +123,7 @@ class Connection:
             "allow.auto.create.topics": False,
             "logger": self,
             **self._access.settings(),
-            **{name.replace("_", "."): value for name, value in more.items()},
+            **{name.replace("_", "."): value for name, value in overrides.items()},
         }
 
     def deadline(self) -> Deadline:
@@ -136,7 +136,7 @@ class Connection:
         return self._refusal is not None
 
     def log(self, level: int, form: str, *parts: object) -> None:
-        """Takes a message of a client; its last part is what happened."""
+        """Handles a client's log message, whose last argument describes the event."""
         text, now = _DURATION.sub("", str(parts[-1])), time.monotonic()
         if _hint(text):
             self._refusal = text
@@ -147,7 +147,7 @@ class Connection:
 
     @contextmanager
     def explained(self) -> Iterator[None]:
-        """Tells why the brokers have refused this process, instead of that they did not answer."""
+        """Replaces a timeout error with the broker's reason for rejecting the client, if known."""
         self._refusal = None
         try:
             yield
@@ -158,7 +158,7 @@ class Connection:
 
 
 class Deadline:
-    """The time by which a call must have its answer."""
+    """The time by which a call must complete."""
 
     def __init__(self, seconds: float) -> None:
         self._end = time.monotonic() + seconds

@@ -1,4 +1,4 @@
-"""Erasure of events from a topic: all others are copied to a new topic, which replaces it."""
+"""Erases events by copying the topic without them and switching to the copy."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Erasure:
         self._admin = AdminClient(connection.settings())
 
     def holding(self, readers: Sequence[Partition], offsets: Offsets) -> dict[int, set[int]]:
-        """Those of the events that exist and are not erased, by partition."""
+        """Returns the offsets that exist and are not yet erased, by partition."""
         return {
             partition: _not_erased(readers[partition], set(offsets[partition]))
             for partition in offsets
@@ -82,20 +82,20 @@ class Erasure:
 
 
 def _not_erased(reader: Partition, offsets: Collection[int]) -> set[int]:
-    there = range(reader.offset_at(NEVER), reader.end().offset)
-    kept = {offset for offset in offsets if offset in there}
-    if not kept:
-        return kept
+    retained = range(reader.offset_at(NEVER), reader.end().offset)
+    candidates = {offset for offset in offsets if offset in retained}
+    if not candidates:
+        return candidates
     return {
         record.frame.offset
-        for records in _chunks(reader, min(kept), max(kept) + 1)
+        for records in _chunks(reader, min(candidates), max(candidates) + 1)
         for record in records
-        if record.frame.offset in kept and not record.frame.erased
+        if record.frame.offset in candidates and not record.frame.erased
     }
 
 
 def _chunks(reader: Partition, start: int, end: int) -> Iterator[list[Record]]:
-    """The events from one offset up to another."""
+    """Yields batches of events from ``start`` up to ``end``."""
     while start < end:
         records = reader.records(start, min(_CHUNK, end - start))
         yield records

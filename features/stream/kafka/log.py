@@ -1,4 +1,4 @@
-"""The event log as a Kafka topic: an event is a message, its frame the key, its row the value."""
+"""An event log backed by a Kafka topic. Message keys hold frames, and values hold rows."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tondo.features.system.clock import Clock
 ROW_BYTES = 16 << 20
 """The maximum size of one row."""
 
-_CLIENTS = 4  # so many partitions can be read at the same time
+_CLIENTS = 4  # the number of partitions that can be read concurrently
 
 
 class KafkaLog(EventLog):
@@ -28,11 +28,11 @@ class KafkaLog(EventLog):
     An append is one transaction. When it returns, it is durable on all in-sync replicas, or on disk
     if there is only one copy. The latest process to append takes the partition over; the previous
     one gets Conflict and may take it back. ``timeout_s`` is the longest that a call waits for the
-    brokers. Raises Conflict for a topic with another number of partitions, and for one that may
+    brokers. Raises Conflict for a topic with a different partition count, and for one that may
     lose all of its events.
 
-    If an append raises Unavailable because its answer was lost, all of its rows may have been
-    added, never a part.
+    If an append raises Unavailable because the response was lost, all of its rows may have been
+    added, but never only some of them.
     """
 
     def __init__(
@@ -89,7 +89,7 @@ class KafkaLog(EventLog):
             return self._readers[partition].offset_at(appended_at)
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
-        """Erases the rows of these events for good; returns how many were not erased yet.
+        """Permanently erases these events' rows and returns the number newly erased.
 
         The log moves to a new topic, to which everything else is copied. Meanwhile the brokers need
         space for both. Other instances of this log, in any process, must be closed.
@@ -97,16 +97,16 @@ class KafkaLog(EventLog):
         for partition in offsets:
             check_partition(partition, self.partitions)
         erasure = Erasure(self._connection, self._name, self._topic, self._row_bytes)
-        holding = erasure.holding(self._readers, offsets)
-        if any(holding.values()):
-            topic = erasure.moved(self._readers, self._writers, holding)
+        unerased = erasure.holding(self._readers, offsets)
+        if any(unerased.values()):
+            topic = erasure.moved(self._readers, self._writers, unerased)
             self.close()
             self._use(topic, self.partitions)
         erasure.finish(self._topic)
-        return sum(map(len, holding.values()))
+        return sum(map(len, unerased.values()))
 
     def remains(self) -> tuple[str, ...]:
-        """The files of the topic that was replaced."""
+        """Describes how long the brokers retain the files of replaced topics."""
         return (
             f"files of earlier topics of {self._name}: until the brokers remove them, within "
             "log.retention.check.interval.ms and log.segment.delete.delay.ms "
@@ -142,6 +142,6 @@ class KafkaLog(EventLog):
         for number, (payload, _) in enumerate(rows):
             if len(payload) > self._row_bytes:
                 raise BadInput(
-                    f"row {number} has {len(payload)} bytes, more than {self._row_bytes}",
-                    "Store large data elsewhere, and a reference to it in the row.",
+                    f"row {number} has {len(payload)} bytes; the limit is {self._row_bytes}",
+                    "Store large values externally and put a reference in the row.",
                 )

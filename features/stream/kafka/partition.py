@@ -1,4 +1,4 @@
-"""One partition of a topic by the log's offsets, which have no gaps, unlike Kafka's positions.
+"""Reads a topic partition by log offsets, which unlike Kafka's positions have no gaps.
 
 Kafka also counts the markers of transactions, so an event's position is not its offset. Its frame
 contains the offset, and both grow together, so positions are found by bisection.
@@ -25,7 +25,7 @@ class End(NamedTuple):
 
 
 class Partition:
-    """Reads one partition; threads take turns. Every method raises Unavailable at the deadline."""
+    """A thread-safe view of one partition. Every method raises Unavailable on timeout."""
 
     def __init__(self, connection: Connection, client: Client, topic: str, partition: int) -> None:
         self._connection = connection
@@ -41,11 +41,11 @@ class Partition:
         return self._reader.name
 
     def read(self, offset: int, limit: int) -> list[Event]:
-        """Up to ``limit`` events from an offset on."""
+        """Returns up to ``limit`` events, starting at ``offset``."""
         return [event_of(r.frame, r.payload) for r in self.records(offset, limit)]
 
     def records(self, offset: int, limit: int) -> list[Record]:
-        """The same events as records of Kafka."""
+        """Returns up to ``limit`` raw Kafka records, starting at ``offset``."""
         if offset < 0:
             raise removed(offset, 0)
         deadline = self._connection.deadline()
@@ -53,7 +53,7 @@ class Partition:
             return self._records(offset, limit, deadline)
 
     def end(self, deadline: Deadline | None = None) -> End:
-        """The place of the next event."""
+        """Returns the end of the partition, where the next event will be written."""
         deadline = deadline or self._connection.deadline()
         with self._lock:
             return self._known_end(self._reader.extent(deadline), deadline)
@@ -112,7 +112,7 @@ class Partition:
         return self._found(offset, first, end, deadline)
 
     def _found(self, offset: int, first: Record, end: End, deadline: Deadline) -> int:
-        """Finds a position by bisection; offsets limit from both sides where it can be."""
+        """Finds an offset's Kafka position by binary search."""
         low = first.position + offset - first.frame.offset
         high = end.high - (end.offset - offset)
         while low < high:
@@ -133,7 +133,7 @@ class Partition:
     def _first_since(
         self, appended_at: int, before: Record, extent: Extent, deadline: Deadline
     ) -> Record:
-        """The first event of that time or later; one must exist, and only after ``before``."""
+        """Finds the first event appended at or after a time, which must follow ``before``."""
         low, high, first = before.after, extent.high, before
         while low < high:
             middle = (low + high) // 2
@@ -155,7 +155,7 @@ class Partition:
             last = self._last(extent, deadline)
             if last is None and extent.low > 0:
                 raise DamagedData(
-                    f"all events of {self.name} are gone, and with them the next offset",
+                    f"all events in {self.name} were deleted, so the next offset is unknown",
                     "Restore the topic from a backup, or start a new log.",
                 )
             if last is not None and last.frame.offset < self._end.offset - 1:
@@ -176,7 +176,7 @@ class Partition:
             step *= 8
 
     def _check_row(self, first: int, records: Sequence[Record]) -> None:
-        """Raises DamagedData unless each event is the next one."""
+        """Raises DamagedData unless the records have consecutive offsets."""
         for number, record in enumerate(records, first):
             if record.frame.offset != number:
                 raise missing(number, "topic", self.name)

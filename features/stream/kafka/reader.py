@@ -27,22 +27,21 @@ class Record(NamedTuple):
 
     @property
     def after(self) -> int:
-        """The last event of an append is followed by the marker that commits it."""
+        """The earliest position of the next event, allowing for an append's commit marker."""
         return self.position + (2 if self.frame.last else 1)
 
 
 class Extent(NamedTuple):
-    """The first position that is kept, and the one after the last committed event."""
+    """The first retained position, and the position after the last committed event."""
 
     low: int
     high: int
 
 
 class Client:
-    """A consumer that readers share; each of its threads takes turns with ``lock``.
+    """A Kafka consumer shared by partition readers, guarded by ``lock``.
 
-    It has several threads itself, and one for each broker. So it is created by the first read, and
-    a process that reads one partition of many has one.
+    A consumer starts several threads plus one per broker, so it is created on the first read.
     """
 
     def __init__(self, connection: Connection, row_bytes: int) -> None:
@@ -97,7 +96,7 @@ class PartitionReader:
         self._topic, self._partition = topic, partition
         self.name = f"{topic}/{partition}"
         self._position: int | None = None
-        self._why: object = "no answer in time"
+        self._why: object = "the request timed out"
 
     def extent(self, deadline: Deadline) -> Extent:
         """The range of positions that can be read now."""
@@ -121,9 +120,9 @@ class PartitionReader:
         return records[0] if records else None
 
     def records(self, position: int, high: int, limit: int, deadline: Deadline) -> list[Record]:
-        """Up to ``limit`` events from a position on, but before ``high``.
+        """Returns up to ``limit`` events from ``position`` up to, but excluding, ``high``.
 
-        Raises NotFound if the position is no longer kept, DamagedData for an invalid event.
+        Raises NotFound if the position is no longer retained, DamagedData for an invalid event.
         """
         records: list[Record] = []
         if position >= high or limit < 1:
@@ -140,7 +139,7 @@ class PartitionReader:
             raise
         if self._at() >= high or limit == 1:
             self._stop()
-        # Of an append that was committed meanwhile, only a part may have arrived.
+        # An append committed during this read may have been fetched only partially.
         return [record for record in records if record.position < high]
 
     @property
@@ -161,7 +160,7 @@ class PartitionReader:
         self._consumer.unassign()
 
     def _some(self, limit: int, deadline: Deadline) -> list[Message]:
-        """At least one message; raises Unavailable if none comes."""
+        """Waits for at least one message. Raises Unavailable on timeout."""
         while True:
             message = self._consumer.poll(min(_PATIENCE_S, deadline.left))
             if message is not None:
@@ -172,7 +171,7 @@ class PartitionReader:
             self._consumer.assign([self._place(self._at())])
 
     def _record(self, message: Message) -> Record | None:
-        """The event of a message; None for one that only reports Kafka's position or an error."""
+        """Decodes a message, or returns None for an end-of-partition or error message."""
         error, position = message.error(), message.offset() or 0
         if error is None:
             where = f"event at position {position} of {self.name}"
@@ -184,7 +183,7 @@ class PartitionReader:
             self._position = max(self._at(), position)
         elif error.code() in _REMOVED:
             raise NotFound(
-                f"position {self._position} of {self.name} is no longer kept",
+                f"position {self._position} of {self.name} is no longer retained",
                 "Read from a later offset.",
             )
         else:

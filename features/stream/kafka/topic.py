@@ -1,9 +1,9 @@
-"""The topics of a log: Kafka cannot change an event, so each erasure creates another topic.
+"""Manages a log's topics. Kafka events are immutable, so each erasure creates a new topic.
 
-The first one has the name of the log, later ones add a number. A topic that is being filled keeps
-its events for a week. Once it is complete it keeps them forever, which makes it the log's current
-topic. So if the process that fills it dies, its events never count, and expire. The first topic
-stays, but is emptied and keeps nothing, so that it is never mistaken for a new log.
+The first topic is named after the log, and later topics add a number. A topic has one week of
+retention while it is being filled. Switching it to unlimited retention marks it as current, so an
+abandoned copy is never read and eventually expires. The first topic is emptied rather than deleted,
+so that the log is never mistaken for a new one.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ _FOR_EVER, _WEEK, _NOTHING = "-1", str(7 * 86_400_000), "1000"
 _RETENTION = "retention.ms"
 _KEEPS = {"cleanup.policy": "delete", _RETENTION: _FOR_EVER}
 _BATCH_BYTES = 1 << 20
-"""More than a batch needs in addition to its rows."""
+"""An upper bound on a batch's overhead, in addition to its rows."""
 _PATIENCE_S = 0.5
 _NO_TOPIC = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE)
-_NOT_CREATED = "it was not created in time"
+_NOT_CREATED = "topic creation timed out"
 
 
 def current_topic(admin: AdminClient, log: str, deadline: Deadline) -> str:
-    """The current topic of a log, or the name of its first one if it has none."""
+    """Returns a log's current topic, defaulting to the name of its first topic."""
     for number in reversed(_numbers(admin, log, deadline)):
         topic = _named(log, number)
         if _configuration(admin, topic, deadline)[_RETENTION].value == _FOR_EVER:
@@ -48,7 +48,7 @@ def current_topic(admin: AdminClient, log: str, deadline: Deadline) -> str:
 
 def begin_topic(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> str:
     """Creates an empty topic with the settings of ``topic``, and returns its name."""
-    new = _named(log, max([0, *_numbers(admin, log, deadline)]) + 1)
+    new_name = _named(log, max([0, *_numbers(admin, log, deadline)]) + 1)
     partitions = admin.list_topics(topic, timeout=deadline.left).topics[topic].partitions
     config = {
         name: str(entry.value)
@@ -56,10 +56,10 @@ def begin_topic(admin: AdminClient, log: str, topic: str, deadline: Deadline) ->
         if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value
     }
     config[_RETENTION] = _WEEK
-    like = NewTopic(new, len(partitions), len(partitions[0].replicas), config=config)
-    _done(admin.create_topics([like], operation_timeout=deadline.left), new, deadline)
-    _wait_for_partitions(admin, new, len(partitions), deadline)
-    return new
+    spec = NewTopic(new_name, len(partitions), len(partitions[0].replicas), config=config)
+    _done(admin.create_topics([spec], operation_timeout=deadline.left), new_name, deadline)
+    _wait_for_partitions(admin, new_name, len(partitions), deadline)
+    return new_name
 
 
 def complete_topic(admin: AdminClient, topic: str, deadline: Deadline) -> None:
@@ -73,7 +73,7 @@ def retire_topics(admin: AdminClient, log: str, topic: str, deadline: Deadline) 
     old = [name for name in names if name != topic]
     if old:
         futures = admin.delete_topics(old, operation_timeout=deadline.left)
-        _done(futures, ", ".join(old), deadline, unless=KafkaError.UNKNOWN_TOPIC_OR_PART)
+        _done(futures, ", ".join(old), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART)
     if topic != log:
         _keep(admin, log, _NOTHING, deadline)
         numbers = range(_count(admin, log, deadline))
@@ -93,11 +93,14 @@ def _numbers(admin: AdminClient, log: str, deadline: Deadline) -> list[int]:
 
 
 def _configuration(
-    admin: AdminClient, topic: str, deadline: Deadline, late: str = "no answer in time"
+    admin: AdminClient,
+    topic: str,
+    deadline: Deadline,
+    timeout_reason: str = "the request timed out",
 ) -> dict[str, Any]:
     resource = ConfigResource(ResourceType.TOPIC, topic)
     futures = admin.describe_configs([resource], request_timeout=deadline.left)
-    (entries,) = _done(futures, topic, deadline, late=late)
+    (entries,) = _done(futures, topic, deadline, timeout_reason=timeout_reason)
     return dict(entries)
 
 
@@ -113,31 +116,28 @@ def _done(
     topic: str,
     deadline: Deadline,
     *,
-    unless: int | None = None,
-    late: str = "no answer in time",
+    ignore_code: int | None = None,
+    timeout_reason: str = "the request timed out",
 ) -> list[Any]:
-    """The answers; errors with the code ``unless`` are ignored. ``late`` explains a timeout."""
-    answers = []
-    for each in futures.values():
+    """Waits for results, ignoring ``ignore_code``. A timeout reports ``timeout_reason``."""
+    results = []
+    for future in futures.values():
         try:
-            answers.append(each.result(deadline.left))
+            results.append(future.result(deadline.left))
         except TimeoutError:
-            raise unavailable(f"the topic {topic}", late) from None
+            raise unavailable(f"the topic {topic}", timeout_reason) from None
         except KafkaException as error:
-            if error.args[0].code() != unless:
+            if error.args[0].code() != ignore_code:
                 raise
-    return answers
-
-
-"""More than a batch needs in addition to its rows."""
+    return results
 
 
 def open_topic(
     connection: Connection, log: str, partitions: int, replication: int, row_bytes: int
 ) -> str:
-    """The name of a log's topic, which is created if it does not exist.
+    """Returns the name of a log's topic, creating the topic if needed.
 
-    Raises Conflict if it has another number of partitions or may lose all of its events.
+    Raises Conflict if its partition count differs or its settings could delete every event.
     """
     deadline = connection.deadline()
     with answering(f"the topic {log}"):
@@ -147,8 +147,8 @@ def open_topic(
             config = _new_configuration(replication, row_bytes)
             new = NewTopic(topic, partitions, replication, config=config)
             futures = admin.create_topics([new], operation_timeout=deadline.left)
-            is_there = KafkaError.TOPIC_ALREADY_EXISTS
-            _done(futures, topic, deadline, unless=is_there, late=_NOT_CREATED)
+            exists_code = KafkaError.TOPIC_ALREADY_EXISTS
+            _done(futures, topic, deadline, ignore_code=exists_code, timeout_reason=_NOT_CREATED)
         count = _wait_for_partitions(admin, topic, 1, deadline)
         if count != partitions:
             raise other_count(topic, count, partitions)
@@ -157,13 +157,13 @@ def open_topic(
 
 
 def _let_in(connection: Connection, deadline: Deadline) -> AdminClient:
-    """A client that a broker has answered. Raises as soon as one has refused it for good."""
+    """Connects an admin client, failing early if a broker rejects the connection."""
     admin = AdminClient(connection.settings())
     while True:
         try:
             admin.list_topics(timeout=min(deadline.left, _PATIENCE_S))
         except KafkaException:
-            admin.poll(0)  # tells the connection why
+            admin.poll(0)  # delivers the log message with the reason to the connection
             if connection.is_refused or deadline.is_over:
                 raise
         else:
@@ -176,7 +176,7 @@ def remove_topic(connection: Connection, topic: str) -> None:
     with answering(f"the topic {topic}"):
         admin = AdminClient(connection.settings())
         futures = admin.delete_topics([topic], operation_timeout=deadline.left)
-        _done(futures, topic, deadline, late="it was not removed in time")
+        _done(futures, topic, deadline, timeout_reason="topic deletion timed out")
 
 
 def _count(admin: AdminClient, topic: str, deadline: Deadline) -> int:
@@ -187,9 +187,9 @@ def _count(admin: AdminClient, topic: str, deadline: Deadline) -> int:
     return len(metadata.partitions)
 
 
-def _wait_for_partitions(admin: AdminClient, topic: str, least: int, deadline: Deadline) -> int:
-    """The number of partitions, once there are enough: not all brokers know a topic at once."""
-    while (count := _count(admin, topic, deadline)) < least:
+def _wait_for_partitions(admin: AdminClient, topic: str, min_count: int, deadline: Deadline) -> int:
+    """Waits for a new topic's partitions to become visible, and returns their count."""
+    while (count := _count(admin, topic, deadline)) < min_count:
         if deadline.is_over:
             raise unavailable(f"the topic {topic}", _NOT_CREATED)
         admin.poll(0.02)
@@ -197,7 +197,7 @@ def _wait_for_partitions(admin: AdminClient, topic: str, least: int, deadline: D
 
 
 def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
-    """The configuration of a topic with so many copies."""
+    """Returns the configuration for a new topic with the given replication factor."""
     config = {
         **_KEEPS,
         "max.message.bytes": str(row_bytes + _BATCH_BYTES),
@@ -210,7 +210,9 @@ def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
 
 
 def _check_kept(admin: AdminClient, topic: str, deadline: Deadline) -> None:
-    config = _configuration(admin, topic, deadline, late="could not read its configuration")
+    config = _configuration(
+        admin, topic, deadline, timeout_reason="could not read its configuration"
+    )
     actual = {name: config[name].value for name in _KEEPS}
     wrong = [f"{name}={actual[name]}" for name, value in _KEEPS.items() if actual[name] != value]
     if wrong:

@@ -1,7 +1,7 @@
 """Appends to one partition of a topic: a transaction for each append, one writer at a time.
 
 The first append of a writer takes the partition over from the previous writer, with which it shares
-a transactional id: Kafka fences the previous writer and settles what it had begun.
+a transactional id: Kafka fences the previous writer and resolves its open transaction.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _FENCED = (
 
 
 class PartitionWriter:
-    """The producer of one partition, created by the first append; threads take turns."""
+    """A thread-safe writer for one partition. The first append creates its producer."""
 
     def __init__(
         self, connection: Connection, topic: str, number: int, partition: Partition, row_bytes: int
@@ -79,7 +79,7 @@ class PartitionWriter:
             self._drop()
 
     def _taken(self, deadline: Deadline) -> Producer:
-        """The producer, after all earlier appends are settled."""
+        """Returns the producer, first taking over the partition if needed."""
         if self._producer is None:
             producer = Producer(
                 self._connection.settings(
@@ -113,10 +113,10 @@ class PartitionWriter:
             self._drop()
             self._is_in_doubt |= not _is_fenced(error)
             if not self._was_added(end.offset, entries[0][0], error, deadline):
-                left = tries - (not _is_fenced(error))
-                if not left:
+                tries_left = tries - (not _is_fenced(error))
+                if not tries_left:
                     raise self._refused(error) from error
-                return self._added(rows, clock, deadline, left)
+                return self._added(rows, clock, deadline, tries_left)
         except BaseException:
             self._drop()
             self._is_in_doubt = True
@@ -135,7 +135,7 @@ class PartitionWriter:
     def _was_added(
         self, offset: int, frame: bytes, error: KafkaException, deadline: Deadline
     ) -> bool:
-        """Whether a failed append was made after all, once it can no longer arrive late.
+        """Returns whether an append that reported an error was in fact committed.
 
         Raises Unavailable if that cannot be determined, Conflict if another writer prevented it.
         """
@@ -156,9 +156,7 @@ class PartitionWriter:
                 producer.produce(self._topic, row, frame, self._number)
             except BufferError:  # the queue is full: wait until some rows have been sent
                 if deadline.is_over:
-                    raise unavailable(
-                        self._partition.name, "it accepts the rows too slowly"
-                    ) from None
+                    raise unavailable(self._partition.name, "the producer queue is full") from None
                 producer.poll(min(deadline.left, 0.05))
             else:
                 return
@@ -168,12 +166,12 @@ class PartitionWriter:
         if not _is_fenced(error) or self._is_in_doubt:
             return unavailable(self._partition.name, error.args[0].str())
         return Conflict(
-            f"another process has begun to append to {self._partition.name}",
-            "End the other process, or try again: a partition has one writer at a time.",
+            f"another process has started appending to {self._partition.name}",
+            "Stop the other process or try again. A partition allows only one writer.",
         )
 
     def _drop(self) -> None:
-        """Discards the producer; the next one settles what this one may have left."""
+        """Discards the producer. The next producer resolves any open transaction."""
         if self._producer is not None:
             with suppress(KafkaException):
                 self._producer.purge(blocking=False)

@@ -55,12 +55,12 @@ class StreamErasure:
     def _erased(self, redis: Any, stream: str, state: str, offsets: Collection[int]) -> int:
         copy = f"{stream}.copy"
         redis.delete(copy)
-        known = redis.hmget(state, ["end", "settled"])
+        expected_state = redis.hmget(state, ["end", "settled"])
         present = _holding(redis, stream, offsets)
         if present:
             self._copied(redis, stream, copy, present)
             keys = [stream, state, copy, _mark(stream)]
-            if not self._swap(keys=keys, args=known, client=redis):
+            if not self._swap(keys=keys, args=expected_state, client=redis):
                 redis.delete(copy)
                 raise Conflict(
                     f"another process has appended to {stream} during the erasure",
@@ -82,19 +82,19 @@ class StreamErasure:
 
 
 def _holding(redis: Any, stream: str, offsets: Collection[int]) -> set[int]:
-    """Those of the events that exist and are not erased."""
-    known = sorted({offset for offset in offsets if offset >= 0})
-    holding = set()
-    for start in range(0, len(known), _CHUNK):
-        chunk = known[start : start + _CHUNK]
+    """Returns the offsets that exist and are not yet erased."""
+    candidates = sorted({offset for offset in offsets if offset >= 0})
+    unerased = set()
+    for start in range(0, len(candidates), _CHUNK):
+        chunk = candidates[start : start + _CHUNK]
         with redis.pipeline(transaction=False) as pipe:
             for offset in chunk:
                 pipe.xrange(stream, f"{offset}-1", f"{offset}-1")
-            answers = pipe.execute()
-        for offset, entries in zip(chunk, answers, strict=True):
+            responses = pipe.execute()
+        for offset, entries in zip(chunk, responses, strict=True):
             if entries and not _read(stream, entries[0])[0].erased:
-                holding.add(offset)
-    return holding
+                unerased.add(offset)
+    return unerased
 
 
 def _chunks(redis: Any, stream: str) -> Iterator[list[Any]]:

@@ -3,7 +3,7 @@
 An event's entry id is ``<offset>-1``. Each stream has a hash with the partition's end and the time
 of its last event. A script adds all rows of an append or none. It compares the end with the one
 that the appender expects, so that any number of processes may append. It recognizes an append that
-it has already made by the first entry, so that an append can be sent again if its answer was lost.
+it has already made by the first entry, so that an append can be sent again if its reply was lost.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ redis.call('HINCRBY', KEYS[1], 'settled', 1)
 return redis.call('HGET', KEYS[1], 'end')
 """
 _HINT = (
-    "Check that the server at stream.redis_url runs, is not a replica, and has enough memory and "
+    "Check that the server at stream.redis_url is up, is not a replica, and has enough memory and "
     "disk space."
 )
 
@@ -89,8 +89,8 @@ class RedisLog(EventLog):
 
     ``password_file`` contains only the password.
 
-    If an append raises Unavailable because its answer was lost, all of its rows may have been
-    added, never a part: read on from the previous end to find out.
+    If an append raises Unavailable because the reply was lost, all of its rows may have been
+    added, but never only some of them. Read from the previous end to find out.
     """
 
     def __init__(
@@ -152,7 +152,7 @@ class RedisLog(EventLog):
         return events
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
-        """Erases the rows of these events for good; returns how many were not erased yet.
+        """Permanently erases these events' rows and returns the number newly erased.
 
         Meanwhile Redis needs memory for a second copy of a stream.
         """
@@ -160,14 +160,14 @@ class RedisLog(EventLog):
             check_partition(partition, self.partitions)
         with _server(self._name):
             erased = sum(
-                self._erasure.erase(self._stream(partition), self._state(partition), some)
-                for partition, some in offsets.items()
+                self._erasure.erase(self._stream(partition), self._state(partition), event_offsets)
+                for partition, event_offsets in offsets.items()
             )
             self._erasure.finish([self._stream(p) for p in range(self.partitions)])
             return erased
 
     def remains(self) -> tuple[str, ...]:
-        """The copies that Redis does not write itself."""
+        """Describes the replicas and backups that may still hold erased data."""
         return ("replicas and backups of Redis: until they are replaced by new ones",)
 
     def end(self, partition: int) -> int:
@@ -182,9 +182,9 @@ class RedisLog(EventLog):
             first = self._first(partition)
             if not first or appended_at > end.before:
                 return end.offset
-            kept = range(_offset(first[0]), end.offset)
-            return kept.start + bisect_left(
-                kept,
+            retained = range(_offset(first[0]), end.offset)
+            return retained.start + bisect_left(
+                retained,
                 appended_at,
                 key=lambda offset: self._chunk(partition, offset, 1)[0].appended_at,
             )
@@ -195,14 +195,16 @@ class RedisLog(EventLog):
 
     def _append(self, partition: int, rows: Sequence[Packed]) -> int:
         end = self._ends[partition] or self._known_end(partition)
-        name = new_append()
+        append_id = new_append()
         while True:
-            self._ends[partition] = None  # unknown until the answer arrives
+            self._ends[partition] = None  # unknown until the reply arrives
             now = max(self._clock.now(), end.before)
-            done, *state = self._added(partition, end, now, framed(rows, end.offset, now, name))
-            if done == _GONE:
+            status, *state = self._added(
+                partition, end, now, framed(rows, end.offset, now, append_id)
+            )
+            if status == _GONE:
                 raise self._gone()
-            if done != _MOVED:
+            if status != _MOVED:
                 self._ends[partition] = _End(end.offset + len(rows), now, end.settled)
                 return end.offset + len(rows)
             end = _End(*map(int, state))
@@ -219,35 +221,35 @@ class RedisLog(EventLog):
     def _added(
         self, partition: int, end: _End, now: int, entries: Sequence[tuple[bytes, bytes]]
     ) -> list[Any]:
-        """The answer of the script."""
+        """Runs the append script on the partition's server and returns its reply."""
         keys = [self._stream(partition), self._state(partition)]
         arguments: list[bytes | int] = [end.offset, now, end.settled]
         arguments += [part for entry in entries for part in entry]
         return list(self._at(partition, lambda redis: self._sent(redis, keys, arguments)))
 
     def _sent(self, redis: Any, keys: list[str], arguments: list[bytes | int]) -> Any:
-        """The answer of the script, once enough replicas have what it did."""
+        """Runs the append script and waits for enough replicas to acknowledge it."""
         if not self._replicas:
             return self._script(keys=keys, args=arguments, client=redis)
         with redis.pipeline(transaction=False) as pipeline:
             self._script(keys=keys, args=arguments, client=pipeline)
             pipeline.wait(self._replicas, self._wait_ms)
-            answer, copies = pipeline.execute()
-        if answer[0] == 1 and copies < self._replicas:
+            reply, copies = pipeline.execute()
+        if reply[0] == 1 and copies < self._replicas:
             raise Unavailable(
-                f"an append to {self._name} is on {copies} replicas, not on {self._replicas}",
+                f"an append to {self._name} reached {copies} replicas, but needs {self._replicas}",
                 "Check the replicas: the events are in the log, but may be lost with the server.",
             )
-        return answer
+        return reply
 
     def _chunk(self, partition: int, offset: int, limit: int) -> list[Event]:
-        def asked(redis: Any) -> Any:
+        def fetch(redis: Any) -> Any:
             with redis.pipeline(transaction=True) as pipeline:
                 pipeline.xrange(self._stream(partition), f"{offset}-1", "+", count=limit)
                 pipeline.hget(self._state(partition), "end")
                 return pipeline.execute()
 
-        entries, end = self._at(partition, asked)
+        entries, end = self._at(partition, fetch)
         if end is None:
             raise self._gone()
         if offset < (_offset(entries[0]) if entries else int(end)):
@@ -256,9 +258,9 @@ class RedisLog(EventLog):
 
     def _not_there(self, partition: int, offset: int, end: int) -> NotFound | DamagedData:
         first = self._first(partition)
-        kept = _offset(first[0]) if first else end
-        if offset < kept:
-            return removed(offset, kept)
+        first_offset = _offset(first[0]) if first else end
+        if offset < first_offset:
+            return removed(offset, first_offset)
         return missing(offset, "stream", self._stream(partition))
 
     def _event(self, partition: int, offset: int, entry: Any) -> Event:
@@ -290,16 +292,16 @@ class RedisLog(EventLog):
             raise other_count(self._name, (count or b"no").decode(), partitions)
 
     def _at(self, partition: int, work: Callable[[Any], Any]) -> Any:
-        """The result of ``work`` with the server that has a partition."""
+        """Calls ``work`` with the server that owns the partition."""
         return self._servers.at(self._stream(partition), work)
 
     def _first(self, partition: int) -> Any:
-        """The first entry that is kept, in a list."""
+        """Returns a list with the first retained entry, if any."""
         stream = self._stream(partition)
         return self._at(partition, lambda redis: redis.xrange(stream, count=1))
 
     def _stream(self, partition: int) -> str:
-        # Braces: a cluster of Redis keeps both keys of a partition on one server.
+        # The braces are a hash tag, so Redis Cluster puts a partition's keys on one node.
         return f"{{{self._name}.{partition}}}"
 
     def _state(self, partition: int) -> str:
@@ -314,12 +316,12 @@ class RedisLog(EventLog):
 
 @contextmanager
 def _server(name: str) -> Iterator[None]:
-    """Translates the errors of Redis."""
+    """Translates Redis errors into Tondo errors."""
     try:
         yield
     except exceptions.AuthenticationError as error:
         raise Unavailable(
-            f"Redis refuses the log {name}: {error}",
+            f"Redis authentication failed for log {name}: {error}",
             "Check the user and password in stream.redis_url and stream.redis_password_file.",
         ) from None
     except exceptions.ResponseError as error:
@@ -329,7 +331,7 @@ def _server(name: str) -> Iterator[None]:
         raise Unavailable(f"Redis cannot serve the log {name}: {error}", _HINT) from error
     except (exceptions.RedisError, exceptions.RedisClusterException) as error:
         hint = tls_hint(error) or _HINT
-        raise Unavailable(f"the log {name} does not answer: {error}", hint) from error
+        raise Unavailable(f"the log {name} is not responding: {error}", hint) from error
 
 
 def _secret(path: Path) -> str:
@@ -337,7 +339,7 @@ def _secret(path: Path) -> str:
         return path.read_text().strip()
     except OSError as error:
         raise Unavailable(
-            f"the password of Redis in {path} cannot be read: {error.strerror}",
+            f"the Redis password file {path} cannot be read: {error.strerror}",
             "Check stream.redis_password_file.",
         ) from error
 
@@ -352,8 +354,8 @@ def _check_size(rows: Sequence[Packed]) -> None:
     size = sum(len(payload) for payload, _ in rows)
     if size > APPEND_BYTES:
         raise BadInput(
-            f"the rows of one append have {size} bytes, more than {APPEND_BYTES}",
-            "Append them in several calls.",
+            f"the append has {size} bytes; the limit is {APPEND_BYTES}",
+            "Split the rows across several calls.",
         )
 
 

@@ -1,9 +1,8 @@
-"""The servers that hold a log in Redis: a single one, or the nodes of a Redis Cluster.
+"""Routes a log's commands to a standalone Redis server or to the right Redis Cluster node.
 
-In a cluster each partition is on one node, which several commands in a row need: a transaction, or
-an append followed by a wait for replicas. So a key's node gets them as a server of its own would.
-If the key has moved, they are sent again, to its new node. This bypasses the failover of
-redis-py, so the map of slots has to be refreshed here after every kind of failure.
+A transaction, or an append followed by WAIT, must run on one node, so commands go directly to the
+key's node and are retried if the key has moved. This bypasses redis-py's failover, so the slot map
+must be refreshed here after every kind of failure.
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ class Servers:
         self._is_map_stale = False
 
     def at(self, key: str, work: Callable[[Any], T]) -> T:
-        """The result of ``work`` with the server that has a key."""
+        """Calls ``work`` with the server that owns the key, and returns the result."""
         if self._cluster is None:
             return work(self.any)
         if self._is_map_stale:
@@ -103,10 +102,10 @@ class Servers:
 
 
 def check_durable(server: Any, url: str) -> None:
-    """Raises Conflict if the server acknowledges data before it is in its file, or may evict it.
+    """Raises Conflict if the server acknowledges writes before fsync, or may evict them.
 
-    Managed servers do not show their configuration. What they do not say either is logged once,
-    with the value that it must have.
+    Managed servers often hide their configuration. Settings that cannot be verified are logged
+    once, with their required values.
     """
     settings = _configuration(server)
     wrong = [
@@ -117,7 +116,7 @@ def check_durable(server: Any, url: str) -> None:
     if wrong:
         raise Conflict(
             f"this Redis may lose acknowledged events: it lacks {', '.join(wrong)}",
-            "Configure it so, or set stream.redis_must_fsync to false if events may be lost.",
+            "Apply these settings, or set stream.redis_must_fsync to false to accept the risk.",
         )
     unknown = [f"{name} {value}" for name, value in _REQUIRED.items() if name not in settings]
     if unknown:
@@ -125,17 +124,21 @@ def check_durable(server: Any, url: str) -> None:
 
 
 def _configuration(server: Any) -> dict[str, str]:
-    """The settings that matter, as far as the server shows them."""
+    """Returns the durability settings that the server exposes."""
     try:
         # Redis 6 takes only one name at a time.
-        answers = [server.config_get(name) for name in (*_REQUIRED, _POLICY)]
-        return {name: value for answer in answers for name, value in answer.items()}
+        replies = [server.config_get(name) for name in (*_REQUIRED, _POLICY)]
+        return {name: value for reply in replies for name, value in reply.items()}
     except exceptions.ResponseError as error:
         if not (is_absent(error) or isinstance(error, exceptions.NoPermissionError)):
             raise
     info = server.info()
-    known = {"appendonly": "yes" if info["aof_enabled"] else "no"} if "aof_enabled" in info else {}
-    return known | ({_POLICY: str(info["maxmemory_policy"])} if "maxmemory_policy" in info else {})
+    settings = (
+        {"appendonly": "yes" if info["aof_enabled"] else "no"} if "aof_enabled" in info else {}
+    )
+    return settings | (
+        {_POLICY: str(info["maxmemory_policy"])} if "maxmemory_policy" in info else {}
+    )
 
 
 @functools.cache

@@ -1,1 +1,1 @@
-"""Copies the topics of other teams into event logs: each message once, with the time it came."""
+"""Copies external Kafka topics into event logs, exactly once and with arrival times."""

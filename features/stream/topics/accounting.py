@@ -23,7 +23,7 @@ Row = dict[str, Any]
 
 @dataclass(slots=True)
 class Batch:
-    """Rows to store, with the times of their messages, and why no more could be taken."""
+    """Rows to store, their message times, and the error that stopped the batch, if any."""
 
     rows: list[Row] = field(default_factory=list)
     times: list[int] = field(default_factory=list)
@@ -37,7 +37,7 @@ class Accounting:
         self._conversion, self._history, self._source = conversion, history, history.source
 
     def convert(self, messages: Sequence[Message], *, is_history: bool) -> list[list[Row]]:
-        """The rows of each message; one with a PROBLEM if it is a dead letter."""
+        """Converts each message to rows. A dead letter becomes a single row with a PROBLEM."""
         converted, source = self._conversion(messages), self._source
         has_limits = source.lateness is not None or source.available_at != APPENDED
         # The two images of an update are judged separately later, and cannot be replayed alone.
@@ -45,15 +45,15 @@ class Accounting:
             now = self._history.clock.now()
             rows = [
                 (row, self._history.known_at(row, message.time) if is_history else now)
-                for message, some in zip(messages, converted, strict=True)
-                for row in some
+                for message, message_rows in zip(messages, converted, strict=True)
+                for row in message_rows
                 if PROBLEM not in row
             ]
             self._reject(rows)
         return converted
 
     def take(self, messages: Sequence[Message], progress: Progress) -> Batch:
-        """The rows of messages up to the first that stops the stream. Advances ``progress``."""
+        """Converts messages until one stops the stream, and advances ``progress``."""
         batch, counts, last = Batch(), progress.counts, dict[int, Message]()
         converted = self.convert(messages, is_history=not progress.has_history)
         events: list[Row] = []
@@ -64,7 +64,7 @@ class Accounting:
             if offset < cursor.next:
                 if signature(message) == cursor.last:
                     continue  # it was read again to verify it
-                cursor.rewound = f"has another message at offset {offset} than before"
+                cursor.rewound = f"now has a different message at offset {offset}"
                 break
             if not (stored and (partition, offset) in stored):
                 if cursor.misfits >= MOST_MISFITS and rows and not _is_misfit(rows[0]):
@@ -106,7 +106,7 @@ class Accounting:
         cursor.late = cursor.late + 1 if row.get(OUTCOME) == LATE else 0
         if cursor.late == MOST_MISFITS:
             progress.notices["late"] = (
-                f"{MOST_MISFITS} messages in a row were late, and were set aside. To count "
+                f"{MOST_MISFITS} messages in a row were late and became dead letters. To include "
                 f"them, raise lateness= and run `tondo features replay {self._source.name}`."
             )
         if PROBLEM in row:
@@ -119,16 +119,16 @@ class Accounting:
         self, message: Message, mark: str, cursor: Cursor, progress: Progress
     ) -> None:
         """Reports a snapshot that follows changes, or starts again after an interruption."""
-        was, ids = cursor.is_in_snapshot, self._source.id_columns
+        was_in_snapshot, ids = cursor.is_in_snapshot, self._source.id_columns
         has_stable_ids = ids and not any(n.startswith(("source.", "kafka.", "ts_")) for n in ids)
         stage, _, table = mark.partition(" ")
         has_restarted = stage.startswith("first") and table in cursor.snapshot_tables
         if table not in cursor.snapshot_tables:
             cursor.snapshot_tables.append(table)
-        if (was is False or has_restarted) and not has_stable_ids:
+        if (was_in_snapshot is False or has_restarted) and not has_stable_ids:
             progress.notices.setdefault(
                 "snapshot",
-                f"Debezium began another snapshot at offset {message.offset} of partition "
+                f"Debezium started another snapshot at offset {message.offset} of partition "
                 f"{message.partition}, so any rows sent before count twice. If that affects "
                 "your features, take a snapshot into a new topic, and read it into a new table.",
             )
@@ -140,9 +140,9 @@ class Accounting:
         if cursor.misfits >= MOST_MISFITS:
             name = self._source.name
             raise Stopped(
-                f"{MOST_MISFITS} messages in a row do not fit {name}, and neither does offset "
+                f"{MOST_MISFITS} messages in a row do not match {name}, and neither does offset "
                 f"{message.offset} of partition {message.partition}: {reason}",
-                "Correct the source and apply it; they are then read again. To set them aside "
+                "Fix the source and apply it to retry them. To store them as dead letters "
                 f"instead, run `tondo features resume {name}`.",
             )
         if not cursor.misfits:
@@ -150,7 +150,7 @@ class Accounting:
         cursor.misfits += 1
 
     def _reject(self, rows: Sequence[tuple[Row, int]]) -> None:
-        """Marks the rows that the worker would reject, while their messages are still at hand."""
+        """Marks the rows that the worker would reject, while their messages are still in memory."""
         if not rows:
             return
         block = self._history.screen([Event(n, at, row) for n, (row, at) in enumerate(rows)])

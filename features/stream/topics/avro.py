@@ -50,7 +50,7 @@ read.LOGICAL_READERS.update({f"{kind}-{_LABELLED}": _from_bytes for kind in ("by
 
 
 def avro_parser(text: str, references: Iterable[str]) -> Parse:
-    """The parser for a schema. Each of the ``references`` comes after those that it uses."""
+    """Builds a parser for an Avro schema. ``references`` must be in dependency order."""
     named: dict[str, Any] = {}
     for reference in references:
         parse_schema(_with_labels(orjson.loads(reference)), named)
@@ -67,10 +67,10 @@ def avro_parser(text: str, references: Iterable[str]) -> Parse:
             value: Any = schemaless_reader(stream, parsed, None)
         except (EOFError, IndexError, ValueError, TypeError) as error:
             raise BadInput(
-                f"it does not match its schema: {str(error) or 'it ends early'}"
+                f"the payload does not match its schema: {str(error) or 'unexpected end of data'}"
             ) from error
         if stream.read(1):
-            raise BadInput("it does not match its schema: bytes are left over")
+            raise BadInput("the payload does not match its schema: unexpected trailing bytes")
         return (value if is_record else value["value"]), encoding
 
     return parse
@@ -92,7 +92,7 @@ def _with_labels(schema: Any) -> Any:
 
 
 def _defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
-    """The default values of a table's columns, if this is the schema of its changes."""
+    """Returns the table's column defaults if this is a change event schema."""
     before = next((_type(field) for field in envelope["fields"] if field["name"] == "before"), {})
     defaults = {}
     for field in before.get("fields", ()):

@@ -1,7 +1,7 @@
-"""Converts many values at once, such that each gets the result that it would get alone.
+"""Converts values in batches, with the same results as converting each value separately.
 
-The readers of files infer formats from whole columns. That is not safe in a topic, where chance
-decides which messages share a batch.
+File readers infer formats from whole columns. That is unsafe for a topic, where batch boundaries
+are arbitrary.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tondo.features.values.dtypes import DType, as_list
 
 Key = TypeVar("Key", bound=Hashable)
 _OPTION = re.compile(r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|[mun]?s\b|[.,]))?")
-"""An option in the hints for files, which a topic has as an argument of its source."""
+"""Matches CLI options in file hints, which are rewritten as source arguments for topics."""
 
 
 def by_group(
@@ -58,7 +58,7 @@ def cast_values(
 def _refusal(column: Column, error: Exception) -> Refused:
     if not isinstance(error, BadInput):
         return Refused(str(error))
-    what = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
+    message = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
     if error.hint in HINTS.values():
-        return Refused(what, f"{error.hint} Or declare another type in the source.")
-    return Refused(what, _OPTION.sub(r'\1="\2"', error.hint).replace('=""', "="))
+        return Refused(message, f"{error.hint} Or declare another type in the source.")
+    return Refused(message, _OPTION.sub(r'\1="\2"', error.hint).replace('=""', "="))

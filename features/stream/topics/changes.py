@@ -27,11 +27,11 @@ _BEFORE_HINTS = {
     "mariadb": "Set binlog_row_image=FULL.",
 }
 _ZERO = re.compile(r"(1970-01-01T?)?[0:.-]*Z?|AA==|\{\}")
-"""Zero as the text of a time, number, UUID or JSON document."""
+"""Matches the zero value of a time, number, UUID or JSON document as a string."""
 
 
 def connector_of(change: Row) -> str:
-    """The kind of database, such as "postgresql"; empty if the event does not say."""
+    """Returns the database type, such as "postgresql", or an empty string if unknown."""
     source = change.get("source")
     return str(source.get("connector") or "") if isinstance(source, dict) else ""
 
@@ -40,7 +40,7 @@ class Changes:
     """Unpacks the change events of a source.
 
     With ``before_image``, the old row is an event that cancels an earlier one. Without it, only new
-    rows are events, and deletes are left out.
+    rows are events, and deletes are skipped.
     """
 
     def __init__(self, source: Source) -> None:
@@ -52,7 +52,7 @@ class Changes:
         ]
 
     def is_change(self, value: Row) -> bool:
-        """Whether a message is a change event. Some converters leave out a row that is null."""
+        """Whether a message is a change event. Some converters omit a row that is null."""
         images = [value[name] for name in ("before", "after") if name in value]
         rows = [image for image in images if isinstance(image, dict)]
         if not connector_of(value):
@@ -113,10 +113,10 @@ class Changes:
             return Refused("the table was truncated", hint)
         if self._flag and before is None and operation in ("u", "d"):
             hint = _BEFORE_HINTS.get(connector_of(change), FULL_IDENTITY)
-            return Refused("the change does not have the old row", hint)
+            return Refused("the change event is missing the old row", hint)
         if after is None and operation != "d" and (before is None or operation in ("c", "r", "u")):
             hint = _BEFORE_HINTS["mongodb"] if connector_of(change) == "mongodb" else ""
-            return Refused("the change does not have the new row", hint)
+            return Refused("the change event is missing the new row", hint)
         return None
 
     def _is_only_key(

@@ -126,7 +126,7 @@ def _are_typed(dtype: DType, kind: type, values: list[Any]) -> bool:
 
 
 def _unless_base64(value: Any) -> Any:
-    # Digits alone are base64 for very few decimals, whose neighbours would stop the stream.
+    # Very few decimals encode to digits only, and nearby values would stop the stream anyway.
     if isinstance(value, str) and _BASE64.fullmatch(value) and not value.isdecimal():
         return Refused(f"{value!r} may be a decimal in base64, of unknown scale", _DECIMAL_HINT)
     return value
@@ -140,13 +140,13 @@ def _attempt(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any:
 
 
 def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
-    """The function that brings values of a kind closer to a type, if there is one."""
+    """Returns a function that converts ``kind`` one step toward ``dtype``, or None."""
     if simplify := _FOR_TYPE.get((kind, dtype)) or _FOR_ANY_TYPE.get(kind):
         return simplify
     if dtype == "time":
         return None
     if kind is logical.ProtobufTimestamp or (issubclass(kind, logical.Ticks) and dtype == "str"):
-        return lambda _: Refused(f"it is a time, not {dtype}", "Declare the column as datetime.")
+        return lambda _: Refused(f"expected {dtype}, got a time", "Declare the column as datetime.")
     if kind is logical.LocalText:
         return str
     return int if issubclass(kind, logical.Ticks | logical.Span) else None

@@ -109,7 +109,7 @@ def _compile(schema: _Schema) -> _Label | None:
 
 
 def _labelled(label: type, value: Any) -> Any:
-    """The value with its label, also if a number was written as text or with a fraction."""
+    """Wraps a value in its logical type, accepting numbers encoded as strings or floats."""
     is_number = re.fullmatch(r"-?\d+", value) if type(value) is str else type(value) is float
     return label(value) if is_number or issubclass(label, type(value)) else value
 

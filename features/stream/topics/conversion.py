@@ -1,4 +1,4 @@
-"""Turns messages into rows in the source's types, or into the reason why they do not fit."""
+"""Converts messages to typed rows, recording the reason when a message is invalid."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ _NO_TIME_HINT = "Check that event_time= names a field that every message has."
 
 
 class Message(NamedTuple):
-    """A message with its position in the topic, and its time in µs.
+    """A Kafka message with its position and its timestamp in µs.
 
-    ``is_appended`` says whether that is the broker's time of the append or the producer's own.
+    ``is_appended`` is true if the broker set the timestamp, and false if the producer did.
     """
 
     partition: int
@@ -49,16 +49,16 @@ class Conversion:
         self._readers: dict[Encoding | None, list[ColumnReader]] = {}
 
     def knows_when(self, message: Message) -> bool:
-        """Whether it is known when an old message became available.
+        """Returns whether a historical message has a reliable availability time.
 
-        That is the time at which the broker appended it, or what the source declares.
+        This is either the broker's append time or the source's ``available_at`` column.
         """
         return message.is_appended or self._source.available_at != APPENDED
 
     def __call__(self, messages: Sequence[Message]) -> list[list[Row]]:
         """The rows of each message, in the source's types; none for a tombstone.
 
-        Rows leave out the fields that their message lacks. A message that does not fit has exactly
+        Rows omit the fields that their message lacks. A message that does not fit has exactly
         one row, with the reason in ``PROBLEM`` and the values that could be read.
 
         Raises Unavailable if the schema registry cannot be used.
@@ -89,7 +89,7 @@ class Conversion:
             if value is None:
                 return [], None, None
             if not isinstance(value, dict):
-                raise BadInput(f"it is a {type(value).__name__}, not an object")
+                raise BadInput(f"the value is a {type(value).__name__}, not an object")
             if "__deleted" in value or "__op" in value:
                 rows, problem = self._changes.flat_rows(value)
                 return rows, None, problem
@@ -100,8 +100,8 @@ class Conversion:
             return rows, (None if connector_of(value) == "mongodb" else encoding), problem
         except Unavailable:
             raise
-        except Exception as error:  # producers write what no decoder expects
-            what = f"it cannot be read: {getattr(error, 'what', error)}"
+        except Exception as error:  # a producer can write arbitrary bytes
+            what = f"the message cannot be read: {getattr(error, 'what', error)}"
             return [{}], None, Refused(what, getattr(error, "hint", "") or "Check its producer.")
 
     def _with_metadata(self, row: Row, message: Message) -> Row:
@@ -165,7 +165,7 @@ def _mark_refused(rows: list[Row], name: str) -> None:
 
 
 def _merge_misfit(rows: list[Row]) -> list[Row]:
-    """The rows of a message if all fit, or else one row. Half of an update must not count."""
+    """Collapses a message's rows into one if any is invalid, so no update is half applied."""
     for row in rows:
         if PROBLEM in row:
             values = {name: v for image in rows for name, v in image.items() if v is not None}

@@ -21,7 +21,7 @@ _LAST_TIME = 253_402_300_799_999_999
 
 
 class DeadLetters:
-    """The dead letters of the feed of one log partition, numbered from 0."""
+    """The dead letters from one log partition's feed, numbered from 0."""
 
     def __init__(self, source: Source, partition: int, lake: Lake) -> None:
         self._lake, self._table = lake, dead_letter_name(source)
@@ -44,7 +44,7 @@ class DeadLetters:
         }
 
     def pages(self, first: int, replayed: str = "") -> Iterator[dict[int, Message]]:
-        """The messages in the lake by number, from ``first`` on, apart from the ``replayed``."""
+        """Yields pages of messages by number, starting at ``first`` and skipping ``replayed``."""
         if self._table not in self._lake.tables():
             return
         if columns.NUMBER not in self._lake.describe(self._table).schema.names:
@@ -58,13 +58,13 @@ class DeadLetters:
             messages = _messages(self._scan(columns.COLUMNS.names, page[0], last))
             yield {number: messages[number] for number in page if number in messages}
 
-    def _scan(self, names: Sequence[str], first: int, *more: Condition) -> pa.Table:
+    def _scan(self, names: Sequence[str], first: int, *conditions: Condition) -> pa.Table:
         where = [Condition(columns.FEED, "==", self._feed), Condition(columns.NUMBER, ">=", first)]
-        return self._lake.scan(self._table, columns=names, where=[*where, *more])
+        return self._lake.scan(self._table, columns=names, where=[*where, *conditions])
 
 
 def mark_replayed(replayed: str, numbers: Iterable[int]) -> str:
-    """The bitmap of replayed dead letters, with these numbers too."""
+    """Adds numbers to the bitmap of replayed dead letters and returns the new bitmap."""
     bits = bytearray(unpack(replayed) if replayed else b"")
     for number in numbers:
         bits.extend(bytes(max(0, number // 8 + 1 - len(bits))))

@@ -47,7 +47,7 @@ class Decode:
     def _load(self, prefix: bytes) -> Parse:
         if self._registry is None:
             raise BadInput(
-                "it seems to be written with a schema registry, but none is configured",
+                "the payload appears to use a schema registry, but none is configured",
                 "Set stream.registry_url.",
             )
         if failure := self._failures.get(prefix):
@@ -67,11 +67,11 @@ def decoder(registry: Registry | None) -> Decode:
 
 def _schema_id(prefix: bytes) -> int | UUID:
     if len(prefix) < _PREFIX_SIZES[prefix[:1]]:
-        raise BadInput("it is not JSON, and too short to have a schema id")
+        raise BadInput("the payload is not JSON and is too short to have a schema id")
     if prefix[:1] == _BY_GUID:
         return UUID(bytes=prefix[1:])
     if (number := int.from_bytes(prefix[1:], "big", signed=True)) < 0:
-        raise BadInput("it is not JSON, and has no valid schema id")
+        raise BadInput("the payload is not JSON and has no valid schema id")
     return number
 
 
@@ -89,4 +89,4 @@ def _compile(schema: Schema) -> Parse:
     except ImportError as error:
         raise Unavailable(str(error), how_to_install("confluent_kafka")) from error
     except Exception as error:  # each library has its own errors
-        raise BadInput(f"its {schema.kind} schema is not supported: {error}") from error
+        raise BadInput(f"the {schema.kind} schema is not supported: {error}") from error

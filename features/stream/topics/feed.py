@@ -33,7 +33,7 @@ _MOST_REASONS = 5
 
 
 class Reader(Protocol):
-    """What a feed needs of ``TopicReader``."""
+    """The part of the ``TopicReader`` interface that a feed uses."""
 
     def describe(self) -> tuple[str, int]: ...
     def ends(self, partition: int) -> tuple[int, int]: ...
@@ -44,7 +44,7 @@ class Reader(Protocol):
     def close(self) -> None: ...
 
     def reached(self) -> Mapping[int, int]:
-        """The ends up to which partitions were read, including the markers of transactions."""
+        """Returns the end offset reached in each partition, including transaction markers."""
         return {}
 
 
@@ -75,7 +75,7 @@ class TopicFeed:
 
     @property
     def is_reading(self) -> bool:
-        """Whether it has passed a message, or reached the end, since it connected."""
+        """Whether the feed has advanced or reached the end of the topic since it connected."""
         if self._progress.replay_from is not None:
             return True
         has_moved = self._progress.positions != self._started_at
@@ -84,7 +84,7 @@ class TopicFeed:
     def step(self) -> int:
         """Copies the available messages, and returns how many rows they added to the log.
 
-        Waits for a moment if there are none. Raises Stopped if somebody has to decide.
+        Waits for a moment if there are none. Raises Stopped if an operator must intervene.
         """
         with self._reconnecting_after_errors():
             if not self._is_connected:
@@ -109,14 +109,14 @@ class TopicFeed:
             return self._copy(messages, self._reader.reached())
 
     def replay(self, first: int = 0) -> dict[str, Any]:
-        """Copies the landed dead letters that now fit, from the number ``first`` on.
+        """Retries the landed dead letters, starting at number ``first``.
 
         Returns how many were ``replayed``, how many are ``left``, and frequent ``reasons``.
         """
         with self._reconnecting_after_errors():
             self.settle()
             if not self._progress.has_history:
-                raise Unavailable("the topic's history is still being read", "Run tondo status.")
+                raise Unavailable("the topic's history is still being read", "Run `tondo status`.")
             before = self._progress.counts.replayed
             reasons = self._replay_from(first)
         if not first and (gone := self._progress.counts.dead_letters - reasons.total()) > 0:
@@ -128,7 +128,7 @@ class TopicFeed:
         }
 
     def resume(self, start: str = "", *, dry_run: bool = False) -> list[str]:
-        """Lets a stopped feed continue, acknowledges its notices, and says what it did.
+        """Resumes a stopped feed, acknowledges its notices, and returns the actions taken.
 
         Raises BadInput if offsets are no longer valid, and ``start`` does not name new ones.
         """
@@ -142,7 +142,7 @@ class TopicFeed:
             if cursor.misfits >= MOST_MISFITS and not start:
                 cursor.misfits, cursor.tolerated_until = 0, ends[partition][1]
                 actions.append(
-                    f"partition {partition} sets aside what does not fit before offset "
+                    f"partition {partition} stores invalid messages as dead letters before offset "
                     f"{cursor.tolerated_until}"
                 )
         if not start:
@@ -156,15 +156,15 @@ class TopicFeed:
         return actions
 
     def report(self) -> dict[str, Any]:
-        """The counts, an ``alert``, and the dead letter to ``replay_from``.
+        """Returns the feed's message counts, ``alert`` and ``replay_from`` position.
 
-        It is empty until the stored progress has been read.
+        The report is empty until the stored progress has been loaded.
         """
         progress = self._progress
         replay_from = progress.replay_from if progress.has_history else None
         notices = [*progress.notices.values()]
         if notices:
-            notices.append(f"To end this alert, run `tondo features resume {self._source.name}`.")
+            notices.append(f"To clear the alert, run `tondo features resume {self._source.name}`.")
         report = {
             **asdict(progress.counts),
             "missing": missing_counts(self._source, progress),
@@ -174,7 +174,7 @@ class TopicFeed:
         return report if progress.topic else {}
 
     def settle(self) -> None:
-        """Finds out whether an append without an answer was made. Raises Unavailable."""
+        """Determines whether an unacknowledged append was committed. Raises Unavailable."""
         if not self._is_connected:
             self._load()
 
@@ -219,7 +219,7 @@ class TopicFeed:
         return len(batch.rows)
 
     def _replay_from(self, first: int) -> Counter[str]:
-        """Replays the dead letters from a number on, and counts why the others do not fit."""
+        """Replays dead letters starting at ``first``, and counts the failures by reason."""
         reasons = Counter[str]()
         for page in self._history.letters.pages(first, self._progress.replayed):
             reasons.update(self._replay(page))
@@ -228,7 +228,7 @@ class TopicFeed:
         return reasons
 
     def _replay(self, page: Mapping[int, Message]) -> list[str]:
-        """Copies the messages that fit, and returns the reasons for the others."""
+        """Copies the messages that are now valid, and returns why the others failed."""
         progress, batch, numbers, reasons = deepcopy(self._progress), Batch(), [], []
         converted = self._accounting.convert([*page.values()], is_history=not progress.has_history)
         for number, rows in zip(page, converted, strict=True):
@@ -261,7 +261,7 @@ class TopicFeed:
         self._progress = progress
 
     def _has_changed(self, *, is_idle: bool) -> bool:
-        """Whether the topic has other partitions, or is another one of the same name."""
+        """Returns whether the topic was recreated or its partition count changed."""
         now = time.monotonic()
         if is_idle and now < self._looked_at + _LOOK_S:
             return False
@@ -284,12 +284,12 @@ class TopicFeed:
         self._waiting, self._started_at, self._is_connected = [], progress.positions, True
 
     def _inspect(self) -> tuple[Progress, offsets.Ends]:
-        """The stored progress with what has since happened to the topic, and the topic's ends."""
+        """Returns the stored progress, reconciled with the topic, and the topic's offset ranges."""
         self._load()
         self._described, self._looked_at = self._reader.describe(), time.monotonic()
         topic, partitions = self._described
-        mine = range(self._partition, partitions, self._log.partitions)
-        ends = {partition: self._reader.ends(partition) for partition in mine}
+        assigned = range(self._partition, partitions, self._log.partitions)
+        ends = {partition: self._reader.ends(partition) for partition in assigned}
         progress = deepcopy(self._progress)
         offsets.compare_copies(self._source, progress, self._history.other_copies(topic))
         if not progress.copied_by:

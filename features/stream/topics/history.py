@@ -1,4 +1,4 @@
-"""What a topic had before its source was connected: rows of the table, known since their append."""
+"""Backfills the lake with the messages that a topic held before its source was connected."""
 
 from __future__ import annotations
 
@@ -78,8 +78,8 @@ class History:
         self._lake.create(source_table(self.source))
         accepted: Any = []
         if rows:
-            known = zip(rows, times, strict=True)
-            block = self.screen([Event(n, self.known_at(*e), e[0]) for n, e in enumerate(known)])
+            pairs = zip(rows, times, strict=True)
+            block = self.screen([Event(n, self.known_at(*e), e[0]) for n, e in enumerate(pairs)])
             letters = block.letters(str(self.source.topic)).drop_columns([PARTITION, OFFSET])
             if letters.num_rows:
                 self._lake.create(letter_table(self.source))
@@ -89,39 +89,39 @@ class History:
         self._lake.append(self.source.table, accepted, summary={self._mark: mark.decode()})
 
     def known_at(self, row: Mapping[str, Any], appended_at: int) -> int:
-        """When a row became known: at the time that it states, or else at its append."""
+        """Returns when a row became available: its declared time, or else its append time."""
         declared = None
         if self.source.available_at != APPENDED:
             declared = row.get(self.source.available_at)
         return min(appended_at if declared is None else declared, self.clock.now())
 
 
-def wait_for_history(lake: Lake, source: Source, patience_s: float) -> None:
-    """Waits until everything that the source's topic had before is in the lake.
+def wait_for_history(lake: Lake, source: Source, timeout_s: float) -> None:
+    """Waits until the topic's historical messages are all in the lake.
 
-    Raises Unavailable if it does not go on for so long.
+    Raises Unavailable if there is no progress for ``timeout_s`` seconds.
     """
     marks = [mark_of(source, p) for p in range(source.partitions if source.topic else 0)]
-    seen, limit = list[Progress](), time.monotonic() + patience_s
+    previous, deadline = list[Progress](), time.monotonic() + timeout_s
     while True:
-        places = [progress_in(lake, source, mark) for mark in marks]
-        if all(place.has_history for place in places):
+        current = [progress_in(lake, source, mark) for mark in marks]
+        if all(progress.has_history for progress in current):
             return
-        if places != seen:
-            seen, limit = places, time.monotonic() + patience_s
-        if time.monotonic() > limit:
-            what = f"the earlier messages of {source.topic} have not all been read"
-            raise Unavailable(what, "See why: tondo status")
+        if current != previous:
+            previous, deadline = current, time.monotonic() + timeout_s
+        if time.monotonic() > deadline:
+            message = f"the earlier messages of {source.topic} have not all been read"
+            raise Unavailable(message, "Run `tondo status` to see why.")
         time.sleep(_PAUSE_S)
 
 
 def mark_of(source: Source, partition: int) -> str:
-    """The mark of the source's table that says how far a partition's history is there."""
+    """Returns the table summary key that stores a partition's backfill progress."""
     return f"{MARK}{source.stream}.{partition}.topic"
 
 
 def progress_in(lake: Lake, source: Source, mark: str) -> Progress:
-    """What a mark says; nothing if there is none."""
+    """Loads the progress stored under a mark, or empty progress if there is none."""
     if source.table not in lake.tables():
         return Progress()
     stored = lake.describe(source.table).summary.get(mark)

@@ -23,7 +23,11 @@ _BINARY = Refused(
 
 
 def key_text(decode: Decode, key: bytes, headers: Headers) -> str | Refused | None:
-    """Text as it is; with a schema, its single value or else JSON. Raises Unavailable."""
+    """Returns a message key as a string.
+
+    A plain key is decoded as UTF-8. A key with a schema becomes its only field's value, or JSON if
+    it has several fields. Raises Unavailable if the schema registry is unreachable.
+    """
     if not key:
         return None
     if not (_HAS_SCHEMA.match(key) or "__key_schema_id" in dict(headers)):
@@ -40,10 +44,14 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | Refused | No
     parts = {name: _part(part) for name, part in fields.items()}
     if refusals := [part for part in parts.values() if type(part) is Refused]:
         return Refused(refusals[0].what, "Read a field of the value instead.")
-    whole = parts.popitem()[1] if len(parts) == 1 else parts
-    return whole if whole is None or isinstance(whole, str) else orjson.dumps(whole).decode()
+    key_value = parts.popitem()[1] if len(parts) == 1 else parts
+    return (
+        key_value
+        if key_value is None or isinstance(key_value, str)
+        else orjson.dumps(key_value).decode()
+    )
 
 
 def _part(value: Any) -> Any:
-    """A number as it is, and anything else as in a column of text."""
+    """Returns a number unchanged, and converts any other value to a string."""
     return value if type(value) in (int, Long, float, bool) else _AS_TEXT([{"key": value}])[0]

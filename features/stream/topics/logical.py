@@ -1,4 +1,4 @@
-"""Decoded values that keep the meaning which their schema gave them, such as the unit of a time.
+"""Wrapper types that preserve a decoded value's logical type, such as a timestamp's unit.
 
 Decoders only label values. They are converted later, if the source reads them, and to the type that
 it declares. So a bad value in another field does no harm.
@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 @dataclass(frozen=True, slots=True)
 class Encoding:
-    """What a message's format tells about the columns of a database.
+    """The information that a message format preserves about database columns.
 
     ``settings`` is the hint for a value whose type the format lost; it is empty if types are kept.
     ``defaults`` has the default values of the columns, where they are known.
@@ -31,7 +31,7 @@ Parse = Callable[[bytes], Decoded]
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Takes the place of a value that cannot be used."""
+    """A placeholder for an invalid value, with the error message and a hint."""
 
     what: str
     hint: str = ""
@@ -114,7 +114,7 @@ class SecondsText(str):
 
 
 class Long(int):
-    """A 64-bit integer of Protobuf, which can also be read as text, as in Protobuf's JSON."""
+    """A Protobuf 64-bit integer, which can also be read as a string, as in Protobuf's JSON."""
 
 
 class Composite(dict[str, Any]):

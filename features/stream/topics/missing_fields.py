@@ -1,6 +1,6 @@
-"""Counts the events that lack a field of the source, as after a producer has renamed it.
+"""Counts events that lack a declared field, for example because a producer renamed it.
 
-Such a field is read as null, because many producers leave out nulls. So it cannot be refused.
+Many producers omit nulls, so a missing field is read as null rather than rejected.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def count_missing(source: Source, events: Sequence[Mapping[str, Any]], progress:
 
 
 def missing_counts(source: Source, progress: Progress) -> dict[str, int]:
-    """How many events lacked each field."""
+    """Returns the number of events that lacked each required field."""
     return {name: progress.missing[name] for name in _required(source) if name in progress.missing}
 
 
@@ -36,8 +36,8 @@ def missing_alert(source: Source, progress: Progress) -> str:
     if not names:
         return ""
     return (
-        f"the last {_LONGEST_RUN} events have no field {', '.join(names)}, so null is stored. "
-        f"Correct the source or the producer. If that is normal, declare optional={names}."
+        f"the last {_LONGEST_RUN} events are missing {', '.join(names)}, so null is stored. "
+        f"Correct the source or the producer. If this is expected, declare optional={names}."
     )
 
 

@@ -13,7 +13,7 @@ from tondo.features.reading.json_text import parse_json
 
 
 def updated(before: dict[str, Any], description: Mapping[str, Any]) -> dict[str, Any]:
-    """The new document. Raises an error, such as TypeError, if the description does not fit."""
+    """Applies an update to a copy of a document. A mismatch raises an error such as TypeError."""
     document = deepcopy(before)
     for array in description.get("truncatedArrays") or ():
         parent, key = _locate(document, array["field"])

@@ -1,4 +1,4 @@
-"""Compares a feed's positions with the topic, and moves them when an operator says where to."""
+"""Checks a feed's positions against the topic, and resets them at an operator's request."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Stopped(BadInput):
 
 
 def signature(message: Message) -> list[int]:
-    """A message's offset, and a checksum that tells it from another one at that offset."""
+    """Returns a message's offset and checksum, used to detect that it was overwritten."""
     return [message.offset, crc32(message.value or b"", crc32(b"%d" % message.time + message.key))]
 
 
@@ -45,11 +45,11 @@ def compare(progress: Progress, ends: Ends) -> None:
 
 def compare_copies(source: Source, progress: Progress, copies: dict[str, int]) -> None:
     """Records another stream that has added the topic's messages to the table in the meantime."""
-    known = progress.other_copies
-    if known is None:  # an earlier release did not record them
-        known = copies if progress.topic else {}
+    previous = progress.other_copies
+    if previous is None:  # an earlier release did not record them
+        previous = copies if progress.topic else {}
     streams = [
-        name for name in copies if copies[name] != known.get(name) or name == progress.copied_by
+        name for name in copies if copies[name] != previous.get(name) or name == progress.copied_by
     ]
     progress.copied_by = streams[0] if streams and not source.id_columns else ""
     progress.other_copies = copies
@@ -75,28 +75,31 @@ def require_continuity(source: Source, progress: Progress, topic: str) -> None:
         )
     rewound = {number: each.rewound for number, each in progress.cursors.items() if each.rewound}
     if rewound:
-        signs = "; ".join(f"partition {number} {sign}" for number, sign in rewound.items())
+        details = "; ".join(f"partition {number} {reason}" for number, reason in rewound.items())
         positions = ",".join(f"{number}:OFFSET" for number in rewound)
         raise Stopped(
-            f"offsets went back, so unread messages may be lost: {signs}",
-            f"Name the first new message with `{command} {positions}`, or skip all that are "
-            f"there with `{command} {LATEST}`.",
+            f"offsets moved backward, so unread messages may be lost: {details}",
+            f"Resume at the first new message with `{command} {positions}`, or skip all existing "
+            f"messages with `{command} {LATEST}`.",
         )
 
 
 def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str) -> list[str]:
-    """Moves the positions that are no longer valid to ``start``, and says what it did.
+    """Resets invalid positions to ``start`` and returns a description of each change.
 
-    Raises BadInput if ``start`` does not fit them.
+    Raises BadInput if ``start`` is out of range or would miscount messages.
     """
-    named, is_new = named_offsets(start), progress.topic != topic or bool(progress.copied_by)
-    used, is_takeover = progress.positions, bool(progress.copied_by)
+    explicit_offsets, is_new = (
+        named_offsets(start),
+        progress.topic != topic or bool(progress.copied_by),
+    )
+    old_positions, is_takeover = progress.positions, bool(progress.copied_by)
     if is_new:
         _switch_topic(progress, topic, ends, is_all_new=start == EARLIEST)
     moves = []
     for partition in [p for p, cursor in progress.cursors.items() if is_new or cursor.rewound]:
         first, end = ends[partition]
-        offset = {EARLIEST: first, LATEST: end}.get(start, named.get(partition, -1))
+        offset = {EARLIEST: first, LATEST: end}.get(start, explicit_offsets.get(partition, -1))
         if not first <= offset <= end:
             raise BadInput(
                 f"partition {partition} needs an offset from {first} to {end}",
@@ -108,20 +111,20 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
                 f"If the partition has only new messages, use --from {partition}:{first}.",
             )
         ids = set(source.id_columns) - {"kafka.partition", "kafka.key"}
-        if ids == {"kafka.offset"} and offset < used.get(partition, 0):
+        if ids == {"kafka.offset"} and offset < old_positions.get(partition, 0):
             raise BadInput(
-                f"partition {partition} reuses offsets, so new messages would look like repeats",
+                f"partition {partition} reuses offsets, so new messages would look like duplicates",
                 "Remove event_id from the source, and apply it first.",
             )
-        if not (is_takeover and named):  # the other source has read what comes before
+        if not (is_takeover and explicit_offsets):  # the other source has read what comes before
             _skip_to(offset, progress.cursors[partition], progress)
         progress.cursors[partition] = Cursor(offset, is_in_snapshot=False)
         moves.append(f"partition {partition} continues at offset {offset}")
-    return moves or (["the new topic is followed"] if is_new else [])
+    return moves or (["switched to the new topic"] if is_new else [])
 
 
 def _switch_topic(progress: Progress, topic: str, ends: Ends, *, is_all_new: bool) -> None:
-    """Starts at the beginning of another topic, and records what was lost of both."""
+    """Resets the progress to the start of a new topic, and records any lost messages."""
     lost = sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values())
     if lost and progress.topic != topic:
         progress.counts.unread += lost
@@ -132,14 +135,14 @@ def _switch_topic(progress: Progress, topic: str, ends: Ends, *, is_all_new: boo
 
 
 def named_offsets(start: str) -> dict[int, int]:
-    """The offsets by partition in a text such as ``0:120,1:95``. Raises BadInput."""
+    """Parses a string such as ``0:120,1:95`` into offsets by partition. Raises BadInput."""
     if start in ("", EARLIEST, LATEST):
         return {}
     pairs = re.findall(r"(\d+):(\d+)", start)
     offsets = {int(partition): int(offset) for partition, offset in pairs}
     if not re.fullmatch(r"\d+:\d+(,\d+:\d+)*", start) or len(offsets) < len(pairs):
         raise BadInput(
-            f"{start!r} is not a position in a topic",
+            f"{start!r} is not a valid topic position",
             f"Use {EARLIEST}, {LATEST}, or one offset for each partition, as in 0:120,1:95.",
         )
     return offsets

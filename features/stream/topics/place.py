@@ -1,4 +1,4 @@
-"""Where a topic is that others write: kafka://broker1:9092,broker2:9092/orders."""
+"""Parses external topic URLs such as kafka://broker1:9092,broker2:9092/orders."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ class TopicPlace(NamedTuple):
 
 
 def addresses(url: str) -> set[str]:
-    """The address of a topic at each of its brokers."""
+    """Returns one URL for each of the topic's brokers."""
     servers, topic = topic_place("", url)
     return {f"{SCHEME}{server}/{topic}" for server in servers.split(",")}
 
 
 def topic_place(source: str, url: str) -> TopicPlace:
-    """The parts of an address. Raises DefinitionError if it is none."""
-    found = _FORM.fullmatch(url)
-    if found is None:
+    """Splits a URL into brokers and topic. Raises DefinitionError if the URL is invalid."""
+    match = _FORM.fullmatch(url)
+    if match is None:
         raise DefinitionError(
-            f"source {source!r}: {url!r} is not the address of a topic",
-            "Write kafka://broker:9092/topic.",
+            f"source {source!r}: {url!r} is not a valid topic URL",
+            "Use the form kafka://broker:9092/topic.",
         )
-    return TopicPlace(found["servers"], found["topic"])
+    return TopicPlace(match["servers"], match["topic"])

@@ -1,4 +1,4 @@
-"""How far a feed has read its topic, and what became of the messages.
+"""A feed's position in its topic, and its message counts.
 
 It is stored atomically with the rows that it describes, so it stays exact when a process dies.
 """
@@ -16,7 +16,7 @@ _FORMAT = 2
 
 @dataclass(slots=True)
 class Counts:
-    """Each of the ``messages`` is one of the ``events``, ``tombstones`` or ``dead_letters``.
+    """Message counts: ``messages`` is the sum of events, tombstones and dead letters.
 
     ``replayed`` messages were dead letters before. ``unread`` counts the offsets that retention
     removed or an operator skipped.
@@ -43,23 +43,23 @@ class Cursor:
     last: list[int] = field(default_factory=list)
     """The offset and checksum of the last message, which show whether it was overwritten."""
     misfits: int = 0
-    """How many messages in a row did not fit."""
+    """The number of consecutive malformed messages."""
     first_misfit: int = 0
-    """The number of the first dead letter of that run."""
+    """The dead letter number of the first of the consecutive malformed messages."""
     tolerated_until: int = 0
     """Messages before this offset do not stop the stream."""
     set_aside: list[int] = field(default_factory=list)
     """Later offsets that an interrupted attempt has already stored as dead letters."""
     rewound: str = ""
-    """How it showed that offsets went back. New messages may hide that, so it is remembered."""
+    """The evidence that offsets moved backward, stored because new messages can hide it."""
     end: int = 0
     """An offset that the partition is known to have reached."""
     late: int = 0
-    """How many messages in a row were late."""
+    """The number of consecutive late messages."""
     is_in_snapshot: bool | None = None
-    """Whether the last event was part of a snapshot of Debezium; None before the first."""
+    """Whether the last event was part of a Debezium snapshot; None before the first."""
     snapshot_tables: list[str] = field(default_factory=list)
-    """The tables that snapshots had; several if shards are routed into one topic."""
+    """The tables seen in snapshots; several if shards are routed into one topic."""
 
 
 @dataclass(slots=True)
@@ -78,15 +78,15 @@ class Progress:
     replay_from: int | None = None
     """The first dead letter of a run that must be replayed before the stream continues."""
     partitions: int = 0
-    """How many partitions the topic had; 0 if unknown."""
+    """The topic's last known partition count; 0 if unknown."""
     other_copies: dict[str, int] | None = None
     """The last result of ``History.other_copies``; None if unknown."""
     copied_by: str = ""
     """Another stream that has copied this topic into the same table, until somebody resumes."""
     missing: dict[str, int] = field(default_factory=dict)
-    """How many events lacked each field."""
+    """The number of events that lacked each field."""
     missing_runs: dict[str, int] = field(default_factory=dict)
-    """How many of the latest events in a row lacked it."""
+    """The number of most recent consecutive events that lacked each field."""
 
     @property
     def positions(self) -> dict[int, int]:
@@ -101,14 +101,14 @@ class Progress:
 
     @classmethod
     def from_data(cls, data: Mapping[str, Any]) -> Progress:
-        """The state from JSON of any format. Raises DamagedData for one of a later release."""
+        """Parses stored progress. Raises DamagedData if its format is from a newer release."""
         fields = dict(data)
         version = fields.pop("format", 1)
         if version == 1:  # it had 0 for a partition without messages, wherever that began
             cursors = {int(name): Cursor(at) for name, at in data["next"].items() if at}
             return cls(data["topic"], cursors, data.get("whole", True))
         if version != _FORMAT:
-            raise DamagedData(f"the position in the topic has format {version}", "Upgrade Tondo.")
+            raise DamagedData(f"the topic position has unknown format {version}", "Upgrade Tondo.")
         fields["cursors"] = {int(name): Cursor(**each) for name, each in data["cursors"].items()}
         fields["counts"] = Counts(**data["counts"])
         return cls(**fields)

@@ -23,7 +23,7 @@ _ENCODING = Encoding("Set time.precision.mode=connect.")
 
 
 def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
-    """The parser for a schema. It and its ``references``, by path, are descriptors in base64."""
+    """Builds a parser from base64 descriptors of a schema and its ``references``, by path."""
     pool = descriptor_pool.DescriptorPool()
     file = _add(pool, _MAIN, {**references, _MAIN: text}, set())
 
@@ -41,7 +41,7 @@ def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
             kind, read = plan(indexes)
             return read(kind.FromString(payload[start:])), _ENCODING
         except (DecodeError, IndexError) as error:
-            raise BadInput(f"it does not match its schema: {error}") from error
+            raise BadInput(f"the payload does not match its schema: {error}") from error
 
     return parse
 
@@ -72,7 +72,7 @@ def _built_in(path: str) -> Any:
 
 
 def _drop_defaults(messages: Iterable[Any]) -> None:
-    """Confluent's converter declares default values, which proto3 does not allow."""
+    """Removes the default values that Confluent's converter declares and proto3 forbids."""
     for message in messages:
         for field in message.field:
             field.ClearField("default_value")
@@ -80,20 +80,20 @@ def _drop_defaults(messages: Iterable[Any]) -> None:
 
 
 def _indexes(payload: bytes) -> tuple[tuple[int, ...], int]:
-    """Which message type of the file it is, from the outermost on, and where its content begins."""
-    count, at = _varint(payload, 0)
+    """Returns the message type's index path, outermost first, and the content's start position."""
+    count, position = _varint(payload, 0)
     indexes = []
     for _ in range(count):
-        index, at = _varint(payload, at)
+        index, position = _varint(payload, position)
         indexes.append(index)
-    return tuple(indexes) or (0,), at
+    return tuple(indexes) or (0,), position
 
 
-def _varint(payload: bytes, at: int) -> tuple[int, int]:
+def _varint(payload: bytes, position: int) -> tuple[int, int]:
     """A zigzag-encoded number that is not negative, and the position after it."""
     value = 0
-    for size, byte in enumerate(payload[at : at + 5]):
+    for size, byte in enumerate(payload[position : position + 5]):
         value |= (byte & 0x7F) << 7 * size
         if byte < 0x80 and not value & 1:
-            return value >> 1, at + size + 1
+            return value >> 1, position + size + 1
     raise IndexError("invalid message index")

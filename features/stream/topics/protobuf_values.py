@@ -28,7 +28,7 @@ from tondo.features.stream.topics.logical import (
 Read = Callable[[Any], Any]
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  a local time
 _NULL_OR_ZERO = Refused(
-    "this Protobuf schema cannot tell NULL from 0, false or empty text",
+    "this Protobuf schema cannot tell NULL from 0, false or an empty string",
     "Set value.converter.optional.for.nullables=true.",
 )
 
@@ -113,7 +113,7 @@ def _single(field: Any, readers: dict[str, Read]) -> Read:
 
 
 def _shortest_float(number: float) -> float:
-    """0.1 instead of 0.10000000149, as in Protobuf's JSON. Whole numbers stay exact."""
+    """Returns a float32's shortest form (0.1, not 0.10000000149). Whole numbers stay exact."""
     return number if number.is_integer() else float(str(np.float32(number)))
 
 

@@ -1,4 +1,4 @@
-"""Reads a topic of others with positions of its own."""
+"""Reads an external Kafka topic at offsets that Tondo tracks itself."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ from tondo.features.stream.topics.conversion import Message
 
 
 class Topic(NamedTuple):
-    """What tells a topic from a later one of its name, and its number of partitions."""
+    """A topic's partition count and its id, which changes if the topic is recreated."""
 
     id: str
     partitions: int
 
 
 class TopicReader:
-    """Reads some partitions of a topic.
+    """Reads the assigned partitions of a topic.
 
-    ``group`` is a consumer group of its own, in which the brokers' tools can see how far it is.
-    Reading needs no permission on it.
+    ``group`` is a dedicated consumer group that only exposes progress to Kafka's tools. Reading
+    works without permission on that group.
 
-    All methods raise Unavailable if the brokers do not answer.
+    All methods raise Unavailable if the brokers do not respond.
     """
 
     def __init__(self, connection: Connection, topic: str, group: str) -> None:
@@ -57,25 +57,25 @@ class TopicReader:
         )
 
     def describe(self) -> Topic:
-        """The topic as it is now. Raises NotFound if there is none."""
+        """Fetches the topic's metadata. Raises NotFound if the topic does not exist."""
         seconds = self._connection.deadline().left
         if self._admin is None:
             self._admin = AdminClient(self._connection.settings())
         admin = self._admin
         admin.poll(0)  # empties its queue of log messages
-        asked = admin.describe_topics(TopicCollection([self._topic]), request_timeout=seconds)
+        futures = admin.describe_topics(TopicCollection([self._topic]), request_timeout=seconds)
         try:
-            found = asked[self._topic].result(seconds)
+            description = futures[self._topic].result(seconds)
         except TimeoutError:
-            raise unavailable(self._topic, "no answer in time") from None
+            raise unavailable(self._topic, "the request timed out") from None
         except KafkaException as error:
             if "UNKNOWN_TOPIC" in error.args[0].name():
-                raise NotFound(f"there is no topic {self._topic}", "Check its name.") from None
+                raise NotFound(f"topic {self._topic} not found", "Check the topic name.") from None
             if error.args[0].code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
-                hint = "Let the user of stream.kafka_user describe and read it."
+                hint = "Allow stream.kafka_user to describe and read the topic."
                 raise Unavailable(f"access to the topic {self._topic} is denied", hint) from None
             raise unavailable(self._topic, error.args[0].str()) from error
-        return Topic(str(found.topic_id), len(found.partitions))
+        return Topic(str(description.topic_id), len(description.partitions))
 
     def ends(self, partition: int) -> tuple[int, int]:
         """A partition's first offset, and the one after its last."""
@@ -89,58 +89,58 @@ class TopicReader:
         return ends[0], ends[1]
 
     def go_to(self, positions: Mapping[int, int]) -> None:
-        """Reads these partitions from these positions on."""
+        """Assigns these partitions and seeks to the given offsets."""
         with answering(self._topic):
             self._consumer.assign([TopicPartition(self._topic, *e) for e in positions.items()])
         self._assigned, self._reached = set(positions), {}
         self._has_read = self._was_disconnected = False
 
     def read(self, limit: int, seconds: float) -> list[Message]:
-        """Up to so many messages; none if none comes in time."""
+        """Returns up to ``limit`` messages, waiting at most ``seconds``."""
         with answering(self._topic):
             consumed = self._consumer.consume(limit, seconds)
         if self._was_disconnected:  # the brokers may come back with other messages
             raise unavailable(self._topic, "all connections were lost")
         self._has_read |= bool(consumed)
         messages = []
-        for each in consumed:
-            if (error := each.error()) is not None:
+        for message in consumed:
+            if (error := message.error()) is not None:
                 if error.code() == KafkaError._PARTITION_EOF:
-                    self._reached[each.partition() or 0] = each.offset() or 0
+                    self._reached[message.partition() or 0] = message.offset() or 0
                 elif error.code() == KafkaError.GROUP_AUTHORIZATION_FAILED:
                     self._may_commit = False
                 else:
                     raise unavailable(self._topic, error.str())
                 continue
-            kind, time = each.timestamp()
+            kind, time = message.timestamp()
             messages.append(
                 Message(
-                    each.partition() or 0,
-                    each.offset() or 0,
+                    message.partition() or 0,
+                    message.offset() or 0,
                     time * MILLISECOND,
                     kind == TIMESTAMP_LOG_APPEND_TIME,
-                    each.key() or b"",
-                    each.value(),
-                    _headers(each),
+                    message.key() or b"",
+                    message.value(),
+                    _headers(message),
                 )
             )
         return messages
 
     def is_at_end(self) -> bool:
-        """Whether it has come to the end of every partition since ``go_to``."""
+        """Returns whether the reader has reached the end of every assigned partition."""
         return self._assigned <= self._reached.keys()
 
     def reached(self) -> Mapping[int, int]:
-        """The ends up to which partitions were read, including the markers of transactions."""
+        """Returns the end offset reached in each partition, including transaction markers."""
         return self._reached
 
     def show(self, positions: Mapping[int, int]) -> None:
-        """Tells the brokers how far it has read, for their own tools."""
+        """Commits offsets to the consumer group, so that Kafka's tools can show the lag."""
         if not self._may_commit:
             return
-        places = [TopicPartition(self._topic, *each) for each in positions.items()]
+        offsets = [TopicPartition(self._topic, *each) for each in positions.items()]
         with suppress(KafkaException):
-            self._consumer.commit(offsets=places, asynchronous=True)
+            self._consumer.commit(offsets=offsets, asynchronous=True)
 
     def close(self) -> None:
         """Closes the connections to the brokers."""

@@ -15,9 +15,9 @@ _NOT_FOUND = (40401, 40402, 40403)
 
 
 class Schema(NamedTuple):
-    """A schema of the kind AVRO, JSON or PROTOBUF; the latter as a descriptor in base64.
+    """An AVRO, JSON or PROTOBUF schema. A Protobuf schema is a base64-encoded descriptor.
 
-    ``references`` has all schemas that it needs by name, each after those that it needs itself.
+    ``references`` has the schema's transitive dependencies by name, in dependency order.
     """
 
     kind: str
@@ -41,7 +41,7 @@ class Registry:
         except Exception as error:  # the client passes on whatever its HTTP library raises
             if self._is_final(error):
                 raise BadInput(
-                    f"the registry has no schema {schema_id}, or lacks one that it refers to",
+                    f"schema {schema_id} or one of its references was not found in the registry",
                     "Check that the producer uses the registry in stream.registry_url.",
                 ) from error
             what = f"schema {schema_id} cannot be fetched from the schema registry: {error}"

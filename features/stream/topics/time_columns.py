@@ -1,4 +1,4 @@
-"""Converts the times in messages to UTC µs: by their schema, or else by their size or spelling."""
+"""Converts message times to UTC µs, using the schema or else their magnitude or format."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ _SIZES = sorted({0, _LAST_SERIAL, *_UNIT_LIMITS, *(10**digits for digits in rang
 """The sizes at which the meaning of a number may change."""
 _YEAR_9999 = [(253_370_764_800 * factor, 253_402_387_200 * factor) for factor in (1, 10**3, 10**6)]
 """The year 9999 in s, ms and µs. In the next smaller unit, these numbers are in January 1978."""
-_FOREVER = Refused("the number may be a time in 1978 or in 9999", "Name its unit with times=.")
+_FOREVER = Refused("the number may be a time in 1978 or in 9999", "Set the unit with times=.")
 _EARLY_1970 = range(-_LATEST * 1_000, _LATEST * 1_000)
-"""Where day numbers end up, and ordinary times whose unit is taken for a smaller one."""
+"""The range that results from misreading day counts, or from assuming too small a unit."""
 _MOST_DAYS = 100_000
 _DAYS_HINT = (
-    "If it is a date of Kafka Connect, set value.converter.schemas.enable=true. Otherwise "
-    "send ISO 8601, or name its unit with times=."
+    "If it is a Kafka Connect date, set value.converter.schemas.enable=true. Otherwise "
+    "send ISO 8601, or set the unit with times=."
 )
 _OUT_OF_RANGE = Refused("the time is not in the years 1 to 9999", "Use null or 9999-12-31.")
 
@@ -56,7 +56,9 @@ class TimeColumn:
         if issubclass(kind, Ticks):
             return self._ticks(kind, values)
         if kind is Span:
-            refusal = Refused("it is a duration or a time of day", "Declare the column as int.")
+            refusal = Refused(
+                "the value is a duration or a time of day", "Declare the column as int."
+            )
             return [refusal] * len(values)
         if kind is LocalText:
             return cast_values(self._local, [text.removesuffix("Z") for text in values], "time")
@@ -96,7 +98,7 @@ class TimeColumn:
         return [self._of_small(n, time) if abs(n) < _MOST_DAYS else time for n, time in pairs]
 
     def _of_database(self, number: float, time: Any, hint: str) -> Any:
-        """The guess for a number whose type a converter has dropped, unless it is doubtful."""
+        """Returns the inferred time for an untyped database number, unless it is ambiguous."""
         is_stamp = self._column.format.dates in ORDERS and len(str(number)) in (8, 14)
         if self._zone != "UTC" and not is_stamp:
             return Refused(f"{number} may be a local time or UTC", hint)
@@ -106,7 +108,7 @@ class TimeColumn:
         return time
 
     def _of_small(self, number: float, time: Any) -> Any:
-        """The guess for a number that may be a date of Kafka Connect: days since 1970."""
+        """Returns the inferred time, unless the number may be a count of days since 1970."""
         format = self._column.format
         if type(time) is not Refused and (format.unit or format.dates not in ORDERS):
             return time
