@@ -18,11 +18,11 @@ _LIMITS = {
     "histogram": "more than 1,000 distinct values in a histogram",
 }
 Causes = dict[str, tuple[str, ...]]
-"""What can make a value an error, by ``view:feature``."""
+"""The possible causes of an error value, by ``view:feature``."""
 
 
 def bad_value_remarks(plan: ServicePlan, bad: BadValues, rows: int) -> list[str]:
-    """Remarks on the outputs of a join of so many rows that are errors or NaN."""
+    """Reports the error and NaN values in a join result with ``rows`` rows."""
     outputs = [output.ref for output in plan.outputs]
     errors = {ref: bad.errors[ref] for ref in outputs if bad.errors[ref]}
     nans = {ref: bad.nans[ref] for ref in outputs if bad.nans[ref]}
@@ -43,14 +43,14 @@ def error_remarks(
     total: str,
     effect: str = "They are null, even after fill_null(), and have the state error online",
 ) -> list[str]:
-    """One remark for all features with the same causes. ``total`` is, for example, "9 rows"."""
+    """Returns one remark per set of causes. ``total`` is a phrase such as "9 rows"."""
     groups: dict[tuple[str, ...], dict[str, int]] = {}
     for ref, count in errors.items():
         groups.setdefault(causes[ref], {})[ref] = count
     return [
         f"Some values could not be computed: {_format_counts(counts, total)}. "
         f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
-        "Correct the data, or leave such events out with .where()."
+        "Correct the data, or filter out these events with .where()."
         for reasons, counts in groups.items()
     ]
 
@@ -63,7 +63,7 @@ def _format_counts(counts: Mapping[str, int], total: str) -> str:
 
 
 def view_causes(view: ViewPlan) -> Causes:
-    """What can make each planned feature of a view an error; nothing for most features."""
+    """Returns the possible error causes of each planned feature. Most have none."""
     columns = view.view.source.view_columns
     causes = {
         f"{view.role}:{name}": tuple(dict.fromkeys(_aggregation_causes(aggregation, columns)))

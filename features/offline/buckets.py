@@ -1,4 +1,4 @@
-"""Hash buckets of keys; for a single key column they equal those of Iceberg's bucket transform.
+"""Hashes keys into buckets, matching Iceberg's bucket transform for a single key column.
 
 The hash is MurmurHash3 (x86, 32 bits, seed 0) over the UTF-8 bytes of text and the eight
 little-endian bytes of a number, as in appendix B of the Iceberg specification. Rows of a table that
@@ -17,22 +17,22 @@ _C1, _C2 = np.uint32(0xCC9E2D51), np.uint32(0x1B873593)
 
 
 def bucket_of(keys: pa.Table, buckets: int) -> npt.NDArray[np.int64]:
-    """The bucket of every row, by the values of all columns; 0 where one of them is null."""
+    """Returns each row's bucket, hashed from all columns, or 0 if any column is null."""
     hashes = np.zeros(keys.num_rows, dtype=np.uint32)
     nulls = np.zeros(keys.num_rows, dtype=bool)
-    for place, column in enumerate(keys.columns):
-        of_column = _hashes(column.combine_chunks())
-        hashes = of_column if place == 0 else _finished(_mixed(hashes, of_column), 8)
+    for index, column in enumerate(keys.columns):
+        column_hashes = _hashes(column.combine_chunks())
+        hashes = column_hashes if index == 0 else _finished(_mixed(hashes, column_hashes), 8)
         nulls |= column.is_null().to_numpy()
     return np.where(nulls, 0, (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64) % buckets)
 
 
 def _hashes(values: pa.Array) -> Hashes:
-    """The hash of every value, and any number for a null."""
+    """Hashes each value. The hash of a null is arbitrary."""
     if values.null_count == len(values):
         return np.zeros(len(values), dtype=np.uint32)
     if pa.types.is_string(values.type):
-        distinct = values.dictionary_encode()  # texts are slow to hash, so each is hashed once
+        distinct = values.dictionary_encode()  # strings are slow to hash, so each is hashed once
         hashes: Hashes = _of_text(distinct.dictionary)[distinct.indices.fill_null(0).to_numpy()]
         return hashes
     if pa.types.is_floating(values.type):
@@ -46,26 +46,26 @@ def _of_numbers(numbers: npt.NDArray[np.int64]) -> Hashes:
     return _finished(_mixed(_mixed(np.zeros(len(words), np.uint32), words[:, 0]), words[:, 1]), 8)
 
 
-def _of_text(texts: pa.Array) -> Hashes:
-    data = pc.cast(texts, pa.binary())
+def _of_text(strings: pa.Array) -> Hashes:
+    data = pc.cast(strings, pa.binary())
     lengths = pc.binary_length(data).to_numpy(zero_copy_only=False).astype(np.int64)
     flat = np.frombuffer(b"".join(data.to_pylist()) + b"\0\0\0", dtype=np.uint8)
     starts = np.concatenate([[0], np.cumsum(lengths)[:-1]]).astype(np.int64)
     hashes = np.zeros(len(lengths), dtype=np.uint32)
     for block in range(int(lengths.max()) // 4):
-        here = lengths >= 4 * (block + 1)
-        hashes[here] = _mixed(hashes[here], _words(flat, starts[here] + 4 * block, 4))
-    for left in (1, 2, 3):
-        here = lengths % 4 == left
-        tail = _words(flat, starts[here] + lengths[here] - left, left)
-        hashes[here] ^= _scrambled(tail)
+        mask = lengths >= 4 * (block + 1)
+        hashes[mask] = _mixed(hashes[mask], _words(flat, starts[mask] + 4 * block, 4))
+    for remainder in (1, 2, 3):
+        mask = lengths % 4 == remainder
+        tail = _words(flat, starts[mask] + lengths[mask] - remainder, remainder)
+        hashes[mask] ^= _scrambled(tail)
     return _finished(hashes, lengths.astype(np.uint32))
 
 
-def _words(flat: npt.NDArray[np.uint8], at: npt.NDArray[np.int64], size: int) -> Hashes:
-    words = np.zeros(len(at), dtype=np.uint32)
+def _words(flat: npt.NDArray[np.uint8], offsets: npt.NDArray[np.int64], size: int) -> Hashes:
+    words = np.zeros(len(offsets), dtype=np.uint32)
     for byte in range(size):
-        words |= flat[at + byte].astype(np.uint32) << np.uint32(8 * byte)
+        words |= flat[offsets + byte].astype(np.uint32) << np.uint32(8 * byte)
     return words
 
 
@@ -78,8 +78,8 @@ def _scrambled(words: Hashes) -> Hashes:
     return (_rotated(words * _C1, 15) * _C2).astype(np.uint32)
 
 
-def _rotated(words: Hashes, by: int) -> Hashes:
-    return (words << np.uint32(by)) | (words >> np.uint32(32 - by))
+def _rotated(words: Hashes, bits: int) -> Hashes:
+    return (words << np.uint32(bits)) | (words >> np.uint32(32 - bits))
 
 
 def _finished(hashes: Hashes, lengths: Hashes | int) -> Hashes:

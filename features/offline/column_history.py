@@ -1,4 +1,4 @@
-"""Finds stored rows that lack columns which a view reads, as after a rename."""
+"""Finds stored rows that lack a column that a view reads, for example after a rename."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from tondo.features.outside.table import open_outside
 
 
 def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) -> Iterator[str]:
-    """Remarks on the rows that a view leaves out or misreads, such as those that lack a column.
+    """Reports rows that a view skips or misreads, such as rows that lack a column.
 
-    ``snapshot`` is by default the latest. Of a lake table, only file statistics are read.
+    ``snapshot`` defaults to the latest. For a lake table, only file statistics are read.
     """
     source = view.source
     columns = [name for name in view.columns_read() if name not in source.joined]
@@ -42,7 +42,7 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
 
 
 def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Iterator[str]:
-    """Remarks on the columns that a model reads from a lake table, but some loads did not have."""
+    """Reports a model's input columns that were missing from some loads of a lake table."""
     if not hasattr(lake, "null_counts") or table not in lake.tables():
         return
     iceberg: Any = lake
@@ -53,13 +53,13 @@ def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Ite
         if count := (counts.empty if name in unfilled else counts.absent)[name]:
             yield (
                 f"{count:,} of the {counts.rows:,} rows of {table} were stored without the column "
-                f"{name!r}, so models get no value in it from them. To fill it, load the rows "
+                f"{name!r}, so models see nulls for those rows. To fill it, load the rows "
                 "again with --replace"
             )
 
 
 def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
-    """A remark if rows of a lake table have no event id, so that no load can recognize them."""
+    """Reports rows without an event id, which later loads cannot deduplicate against."""
     if source.id_columns and _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         columns = [*_times(source), *source.id_columns]
@@ -116,7 +116,7 @@ class _Gaps:
             is_fault = name in _times(source) or self._never_loaded(name)
             yield (
                 f"{_share(source, self.counts, count)} no value in {name!r}, so "
-                f"{self.view.name}:* leaves them out"
+                f"{self.view.name}:* skips them"
                 + (f". To include them, {self._remedy}" if is_fault else "")
             )
 
@@ -142,7 +142,7 @@ class _Gaps:
             )
 
     def _unflagged(self) -> Iterator[str]:
-        """Rows from before the flag are ordinary ones, unless it had another name then."""
+        """Reports rows without the before-image flag, if that column may have been renamed."""
         source = self.view.source
         flag = source.before_image
         if flag is None or not (count := self._never_loaded(flag)):
@@ -163,7 +163,7 @@ class _Gaps:
         )
 
     def _never_loaded(self, name: str) -> int:
-        """The rows that were stored without a column, as opposed to with a null in it."""
+        """Counts the rows that were stored without a column, as opposed to with a null."""
         is_unfilled = self.table is not None and name in unfilled_columns(self.table)
         return (self.counts.empty if is_unfilled else self.counts.absent)[name]
 

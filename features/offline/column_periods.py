@@ -28,7 +28,7 @@ _CHANCE = 0.001
 def column_period_remarks(
     table: OutsideTable, snapshot: int, columns: Sequence[str]
 ) -> Iterator[str]:
-    """Remarks on the periods in which columns are empty. Reads only those with nulls."""
+    """Reports periods in which a column is empty. Reads only columns that have nulls."""
     nulls = table.null_counts(snapshot, columns).nulls if columns else Counter()
     names, time = [name for name in columns if nulls[name]], table.source.event_time
     if not names:
@@ -61,7 +61,7 @@ def load_period_remarks(read: Reader, time: str, stored: NullCounts) -> Iterator
 def _count_by_day(
     pieces: Iterable[pa.Table], time: str, columns: Sequence[str]
 ) -> tuple[Counter[int], dict[str, Counter[int]]]:
-    """The number of rows on each day, and that of each column's values."""
+    """Counts the rows per day, and each column's non-null values per day."""
     rows_by_day, values_by_day = Counter[int](), {name: Counter[int]() for name in columns}
     for rows in pieces:
         days = micros(rows[time]) // DAY
@@ -77,7 +77,7 @@ def _counts(days: npt.NDArray[np.int64]) -> dict[int, int]:
 
 
 def _empty_periods(rows_by_day: Counter[int], values_by_day: Counter[int]) -> Iterator[str]:
-    """The empty periods at either end, and the largest in between, unless chance explains them."""
+    """Yields the leading, trailing and largest inner gap, if statistically significant."""
     first, last = min(values_by_day), max(values_by_day)
 
     def rows_in(days: Iterable[int]) -> int:
@@ -93,7 +93,7 @@ def _empty_periods(rows_by_day: Counter[int], values_by_day: Counter[int]) -> It
     runs = groupby(between, key=lambda day: day in values_by_day)
     gaps = [list(days) for has_values, days in runs if not has_values]
     largest = max(gaps, key=rows_in, default=[])
-    # A gap could have begun after any day with a value.
+    # A gap could have started after any day with a value.
     if largest and len(values_by_day) * null_rate ** rows_in(largest) < _CHANCE:
         others = f", or in {len(gaps) - 1:,} smaller gaps" if gaps[1:] else ""
         start, end = day_of(largest[0] * DAY), day_of(largest[-1] * DAY)

@@ -1,4 +1,4 @@
-"""Compares the rows of files with those of a source's table, whatever their order and format."""
+"""Compares files with a source's table, regardless of row order and file format."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tondo.features.offline.load_review import Reader, rows_text
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """How files differ from the rows that a table got from files. Equal rows count separately.
+    """The differences between files and a table's loaded rows. Duplicates count separately.
 
     ``added`` rows are only in the files, and ``missing`` ones only in the table. ``repeated`` rows
     of the new files are already stored, and ``changed`` ones have a stored event id but other
@@ -38,7 +38,7 @@ class Comparison:
 def compare(
     lake: Lake, source: Source, loaded: Iterable[pa.Table], new: Iterable[pa.Table]
 ) -> Comparison:
-    """Compares a table with the rows of files that it has ``loaded``, and of ``new`` files."""
+    """Compares a source's table with the rows of already ``loaded`` files and ``new`` files."""
     table, names = LakeEvents(lake, source.table), [*source.given_columns]
     snapshot, empty, streamed = table.latest(), set(names), 0
     for rows in table.pieces(snapshot, [*names, OFFSET]):
@@ -68,8 +68,8 @@ def reload_remarks(
     views: Sequence[FeatureView],
     count: int,
 ) -> Iterator[str]:
-    """A remark if a load of ``count`` rows without ids may be an edited copy of an earlier one."""
-    scope = ", also in joins for the past" if source.has_facts else ""
+    """Warns if a load of ``count`` rows without ids may be an edited copy of an earlier load."""
+    scope = ", including historical joins" if source.has_facts else ""
     hint = (
         f"If the files have all rows that {source.table} should have{scope}: "
         f"tondo features ingest {source.name} FILE --replace all"
@@ -92,7 +92,7 @@ def reload_remarks(
     if matches and views:
         yield (
             f"{matches:,} of these rows were in {source.table} already. Features use the latest, "
-            f"but for a model that learns from this table they count twice. {hint}"
+            f"but for a model trained on this table they count twice. {hint}"
         )
     elif matches:
         yield (
@@ -103,19 +103,19 @@ def reload_remarks(
 
 
 def count_copies(read: Reader, source: Source) -> int:
-    """How many rows equal an earlier one in all columns of the source."""
+    """Counts the rows that duplicate an earlier row in all of the source's columns."""
     columns = [*source.given_columns]
     digests = _joined([_digests(piece, source, columns) for piece in read(columns)])
     return len(digests) - len(np.unique(digests))
 
 
 def overlap_remarks(new: Reader, source: Source) -> Iterator[str]:
-    """A remark if a load of several files without ids has equal rows, as overlapping exports do."""
+    """Warns about duplicate rows in a multi-file load without ids, as in overlapping exports."""
     if copies := count_copies(new, source):
         yield (
             f"these files have {rows_text(copies)} equal to another in all columns of "
-            f"{source.name}, and every copy counts. If the files overlap, name what identifies a "
-            f"row with event_id= in the source, apply it, and run: "
+            f"{source.name}, and every copy counts. If the files overlap, declare the id "
+            f"columns with event_id= in the source, apply it, and run: "
             f"tondo features ingest {source.name} FILE --replace all"
         )
 
@@ -123,7 +123,7 @@ def overlap_remarks(new: Reader, source: Source) -> Iterator[str]:
 def _count_matches(
     rows: Iterable[pa.Table], others: Iterable[pa.Table], source: Source, columns: Sequence[str]
 ) -> int:
-    """How many rows agree with one of the ``others`` in these columns."""
+    """Counts the rows that match a row of ``others`` in ``columns``."""
     digests = _joined([_digests(piece, source, columns) for piece in rows])
     is_match = np.zeros(len(digests), dtype=bool)
     for piece in others:
@@ -163,7 +163,7 @@ def _joined(parts: Sequence[Numbers]) -> Numbers:
 
 
 def _surplus(numbers: Numbers, others: Numbers) -> int:
-    """How many numbers remain if each of the ``others`` cancels one that equals it."""
+    """Returns the size of the multiset difference ``numbers - others``."""
     values, counts = np.unique(numbers, return_counts=True)
     ordered = np.sort(others)
     matches = np.searchsorted(ordered, values, "right") - np.searchsorted(ordered, values)

@@ -1,4 +1,4 @@
-"""Searches tables for the constants of conditions, and stops reading once all are found."""
+"""Searches tables for the constants used in conditions, and stops once all are found."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.frozen import structure
 
 _SAMPLE_ROWS = 1_000_000
-"""The search ends after so many rows without a similar value, so that joins stay fast."""
+"""The search stops after this many rows without a similar value, to keep joins fast."""
 _BATCH_ROWS = 65_536
 _EXAMPLES = 5
 
@@ -39,7 +39,7 @@ class ConstantSearch:
     is_partial: bool = False
 
     def add(self, values: pa.Array) -> None:
-        """Looks for the missing constants among some distinct values."""
+        """Looks for the missing constants in a batch of distinct values."""
         examples = dict.fromkeys([*self.examples, *values[:_EXAMPLES].to_pylist()])
         self.examples = [*examples][:_EXAMPLES]
         for constant, similar in [*self.missing.items()]:
@@ -82,8 +82,8 @@ def _search_table(table: ColumnReader, expressions: Mapping[ConstantSearch, list
                 if (key := structure(expr)) not in values:
                     values[key] = _distinct_values(expr, table.dtypes, batch)
                 # Most batches repeat the categories of the one before.
-                known = seen.get(search, values[key][:0])
-                search.add(values[key].filter(pc.invert(pc.is_in(values[key], known))))
+                previous = seen.get(search, values[key][:0])
+                search.add(values[key].filter(pc.invert(pc.is_in(values[key], previous))))
                 seen[search] = values[key]
         rows += batch.num_rows
         pending = [search for search in pending if search.missing and not search.is_partial]

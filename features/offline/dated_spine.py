@@ -1,4 +1,4 @@
-"""A spine made from the lake: at each of some times, the entities that were known by then."""
+"""Generates a spine from the lake, with a row per query time and entity known by then."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Dates:
     def times(self) -> list[int]:
         """The query times. Raises BadInput if there are none, or more than 100,000."""
         if self.end <= self.start:
-            raise BadInput("the date range does not end after its start", "Give a later end.")
+            raise BadInput("the date range must end after it starts", "Pass a later end date.")
         if self.step is None:
             return [self.end]
         if self.step <= 0 or (self.end - self.start) // self.step >= _MOST_TIMES:
@@ -72,10 +72,12 @@ def write_dated_spine(
     BadInput if the plan's views have different keys.
     """
     keys, times, types = _one_key(plan), dates.times(), spine_types(plan, time_column)
-    read = read_snapshots(plan, lake, snapshots)
-    with scratch_beside(out) as folder, held(lake, read):
+    snapshot_ids = read_snapshots(plan, lake, snapshots)
+    with scratch_beside(out) as folder, held(lake, snapshot_ids):
         chunks = []
-        for number, entities in enumerate(_first_events(plan, lake, dates, keys, read, folder)):
+        for number, entities in enumerate(
+            _first_events(plan, lake, dates, keys, snapshot_ids, folder)
+        ):
             chunks.append(folder / f"{number}.arrow")
             buckets = bucket_of(entities.select(keys), _BUCKETS)
             write_split(chunks[-1], entities, buckets, _BUCKETS)
@@ -91,7 +93,7 @@ def _one_key(plan: ServicePlan) -> tuple[str, ...]:
         needed = ", ".join((*plan.key_columns, *plan.request_columns)) or "no key"
         raise BadInput(
             f"the features need {needed} and do not all belong to one entity",
-            "Name views of one entity, or pass the rows with --spine FILE.",
+            "Select views of a single entity, or pass the rows with --spine FILE.",
         )
     return next(iter(keys))
 
@@ -104,21 +106,21 @@ def _first_events(
     snapshots: Mapping[str, int],
     folder: Path,
 ) -> Iterator[pa.Table]:
-    """For each piece of events, its keys with the time at which each first counts."""
+    """Yields each batch's keys, with the time at which each key first became known."""
     views = {event_side(view): view.view for view in plan.views}.values()
     has_events = not all(view.source.has_facts for view in views)
     for view in views:
         source = view.source
         for events in _counting(view, lake, snapshots[source.table], dates.end, folder):
-            happened = micros(events.column(source.event_time))
-            known = np.maximum(happened, micros(events.column(source.available_at)))
+            event_times = micros(events.column(source.event_time))
+            known_at = np.maximum(event_times, micros(events.column(source.available_at)))
             table = events.select(view.entity.keys).rename_columns(list(keys))
-            table = table.append_column(_KNOWN, pa.array(known))
+            table = table.append_column(_KNOWN, pa.array(known_at))
             if dates.step is None and has_events:
-                table = table.filter(pa.array(happened >= dates.start))
+                table = table.filter(pa.array(event_times >= dates.start))
             elif source.has_facts and has_events:
-                # A first load lists whoever existed when it was exported, not at earlier times.
-                table = table.filter(pa.array(happened > ALWAYS))
+                # A first load lists the entities that existed at export time, not earlier.
+                table = table.filter(pa.array(event_times > ALWAYS))
             yield _earliest(table, keys)
 
 
@@ -127,8 +129,8 @@ def _counting(
 ) -> Iterator[pa.Table]:
     """The events that were available by ``end`` and are neither late nor duplicates, in pieces."""
     source = view.source
-    read = (*view.entity.keys, source.event_time, source.available_at)
-    columns = tuple(dict.fromkeys((*read, *source.deciding_columns(read))))
+    required = (*view.entity.keys, source.event_time, source.available_at)
+    columns = tuple(dict.fromkeys((*required, *source.deciding_columns(required))))
     where = [Condition(source.available_at, "<=", end)]
     pieces = events_of(source, lake).pieces(snapshot, columns, where)
     if source.id_columns:  # a duplicate can be in another piece, and name another entity
@@ -147,18 +149,18 @@ def _earliest(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
 
 
 def _rows(
-    chunks: Sequence[Path], keys: tuple[str, ...], times: list[int], time_column: str, wait: int
+    chunks: Sequence[Path], keys: tuple[str, ...], times: list[int], time_column: str, lag: int
 ) -> Iterator[pa.Table]:
-    """A row for each entity and each time that is at least ``wait`` µs after its first event."""
+    """A row for each entity and each time that is at least ``lag`` µs after its first event."""
     query_times = np.array(times)
     size = max(1, PART_ROWS // len(times))
     for bucket in range(_BUCKETS if chunks else 0):
         entities = _earliest(read_place(chunks, bucket), keys)
         entities = entities.sort_by([(name, "ascending") for name in keys])
         for start in range(0, entities.num_rows, size):
-            some = entities.slice(start, size)
-            known = some.column(_KNOWN).to_numpy()
-            entity, time = np.nonzero(known[:, None] <= query_times - wait)
+            batch = entities.slice(start, size)
+            known_at = batch.column(_KNOWN).to_numpy()
+            entity, time = np.nonzero(known_at[:, None] <= query_times - lag)
             if len(entity):
                 column = pa.array(query_times[time]).cast(to_arrow("time"))
-                yield some.select(keys).take(pa.array(entity)).append_column(time_column, column)
+                yield batch.select(keys).take(pa.array(entity)).append_column(time_column, column)

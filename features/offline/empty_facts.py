@@ -28,12 +28,12 @@ def kept_value_remarks(
     """
     for view in views if source.has_facts else ():
         fields = _Fields(view, source)
-        kept = fields.kept_keys(new, earlier)
-        if not kept:
+        stale = fields.kept_keys(new, earlier)
+        if not stale:
             continue
-        count = sum(map(len, kept.values()))
-        columns = [*dict.fromkeys(c for name in kept for c in fields.columns_of(name))]
-        name, keys = next(iter(kept.items()))
+        count = sum(map(len, stale.values()))
+        columns = [*dict.fromkeys(c for name in stale for c in fields.columns_of(name))]
+        name, keys = next(iter(stale.items()))
         yield (
             f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but had "
             f"a value before, in {', '.join(columns[:_SHOWN])}{', …' * (len(columns) > _SHOWN)} "
@@ -44,7 +44,7 @@ def kept_value_remarks(
 
 
 class _Fields:
-    """The values that the ``last()`` features of a view take from rows, by the digest of a key."""
+    """The input values of a view's ``last()`` features, by key digest."""
 
     def __init__(self, view: FeatureView, source: Source) -> None:
         self._view, self._source = view, source
@@ -76,7 +76,7 @@ class _Fields:
         return {name: candidates[name][had] for name, had in had_value.items() if had.any()}
 
     def key_text(self, read: Reader, digest: np.uint64) -> str:
-        """The key that has a digest, such as ``who=ann``."""
+        """Finds the key with this digest and formats it, such as ``user=ann``."""
         tables = read(self._view.entity.keys)
         matches = (rows.filter(pa.array(self._digests(rows) == digest)) for rows in tables)
         (key,) = next(rows for rows in matches if rows.num_rows).slice(0, 1).to_pylist()

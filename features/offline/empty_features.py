@@ -1,4 +1,4 @@
-"""Finds features that have no value for anybody: in the result of a join, or as data gets old."""
+"""Finds features that are empty for every entity, in a join result or due to stale data."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _MOST_NAMES = 5
 
 
 def listed(names: Sequence[str]) -> str:
-    """Some of the names, with the right form of "to be"."""
+    """Formats the first few names, followed by "is" or "are"."""
     more = f" and {len(names) - _MOST_NAMES} more" if len(names) > _MOST_NAMES else ""
     return f"{', '.join(names[:_MOST_NAMES])}{more} {'is' if len(names) == 1 else 'are'}"
 
 
 def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
-    """A remark if features are null in every row of a join's result, or count nothing in any."""
+    """Reports features that are null, or are zero counts, in every row of a join result."""
     counts = {
         f"{view.role}__{name}"
         for view in plan.views
@@ -67,7 +67,7 @@ def _is_empty(values: pa.Array, is_count: bool) -> bool:
 
 
 def result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
-    """Reads some columns of a join's result. Those of a CSV file stay text."""
+    """Reads the given columns of a join result. CSV columns are read as strings."""
     from pyarrow import csv, parquet
 
     if path.suffix.lower() == ".parquet":
@@ -82,7 +82,7 @@ def result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
             quoted_strings_can_be_null=False,
         )
         parsing = csv.ParseOptions(newlines_in_values=True)
-        blocks = csv.ReadOptions(block_size=1 << 24)  # a row must fit into one
+        blocks = csv.ReadOptions(block_size=1 << 24)  # a row must fit in one block
         with csv.open_csv(path, blocks, parsing, as_text) as reader:
             yield from reader
     else:
@@ -108,14 +108,14 @@ def outdated_features(
     return [name for name, start in starts.items() if newest is not None and newest < start], newest
 
 
-def _newest_event(view: FeatureView, lake: Lake, cut: int, enough: int) -> int | None:
-    """The newest event time, or any from ``enough`` on; None if there are no events."""
+def _newest_event(view: FeatureView, lake: Lake, cut: int, threshold: int) -> int | None:
+    """Returns the newest event time, or None. Stops early at any time >= ``threshold``."""
     source = view.source
     table, column = events_of(source, lake), source.event_time
     snapshot = table.latest()
     served = [] if source.stream else [Condition(source.available_at, "<", cut)]
     # Fresh data is the usual case, and needs only the newest files.
-    for piece in table.pieces(snapshot, [column], [*served, Condition(column, ">=", enough)]):
+    for piece in table.pieces(snapshot, [column], [*served, Condition(column, ">=", threshold)]):
         if piece.num_rows:
             return int(micros(piece.column(column)).max())
     times = (piece.column(column).drop_null() for piece in table.pieces(snapshot, [column], served))

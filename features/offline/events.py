@@ -1,4 +1,4 @@
-"""The events of a source as every engine reads them, wherever their table is."""
+"""Reads a source's events for all engines, from the lake or an external table."""
 
 from __future__ import annotations
 
@@ -69,23 +69,23 @@ class EventFiles:
         return tuple(f for f in self.files if f.bucket is not None and f.bucket % buckets == bucket)
 
 
-def grouped(files: Sequence[Any], most: int) -> Iterator[tuple[Any, ...]]:
-    """The files, which know their ``rows``, in groups of one file or at most ``most`` rows."""
-    for part in row_ranges([file.rows for file in files], most):
+def grouped(files: Sequence[Any], max_rows: int) -> Iterator[tuple[Any, ...]]:
+    """Groups files into batches of at most ``max_rows`` rows. A larger file is its own batch."""
+    for part in row_ranges([file.rows for file in files], max_rows):
         yield tuple(files[part.start : part.stop])
 
 
 def read_files(
     files: Sequence[EventFile], source: Source, columns: Sequence[str], repeated: Sequence[str] = ()
 ) -> pa.Table:
-    """The rows of some files, in order, without those whose numbers are in ``repeated``."""
+    """Reads files in order, skipping the row numbers listed in the ``repeated`` files."""
     return pa.concat_tables(each_file(files, source, columns, repeated))
 
 
 def each_file(
     files: Sequence[EventFile], source: Source, columns: Sequence[str], repeated: Sequence[str] = ()
 ) -> Iterator[pa.Table]:
-    """The same rows, file by file."""
+    """Yields one table per file, skipping the row numbers listed in the ``repeated`` files."""
 
     def read(file: EventFile) -> pa.Table:
         return _read_file(file, source, columns, repeated)
@@ -103,27 +103,27 @@ def _read_file(
     for name in set(columns).difference(table.column_names):  # added after the file was written
         table = table.append_column(name, pa.nulls(table.num_rows, to_arrow(source.columns[name])))
     table = table.select(columns)
-    kept = np.ones(table.num_rows, dtype=bool)
+    mask = np.ones(table.num_rows, dtype=bool)
     for path in repeated:
         numbers = open_place(path, 0).column(0).to_numpy()
         low, high = np.searchsorted(numbers, [file.first, file.first + table.num_rows])
-        kept[numbers[low:high] - file.first] = False
-    return table if kept.all() else table.filter(pa.array(kept))
+        mask[numbers[low:high] - file.first] = False
+    return table if mask.all() else table.filter(pa.array(mask))
 
 
 _TOGETHER = 500_000
-"""The most rows of files that are read together, which takes less time than one by one."""
+"""The maximum rows per batch of files. Batched reads are faster than single ones."""
 
 
 class LakeEvents:
-    """A table of the lake; it has snapshot 0 as long as it is empty."""
+    """The events in a lake table. An empty table has snapshot 0."""
 
     def __init__(self, lake: Lake, name: str) -> None:
         self._lake = lake
         self._name = name
 
     def names(self) -> Sequence[str]:
-        """The names of its columns."""
+        """Returns the table's column names."""
         return list(self._lake.describe(self._name).schema.names)
 
     def latest(self) -> int:
@@ -135,7 +135,7 @@ class LakeEvents:
             raise NotFound(error.what, hint) from None
 
     def as_of(self, moment: int) -> int:
-        """The snapshot that was the latest at a time."""
+        """Returns the snapshot that was current at ``moment``."""
         return self._lake.history(self._name).as_of(moment)
 
     def scan(
@@ -150,7 +150,7 @@ class LakeEvents:
     def pieces(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> Iterator[pa.Table]:
-        """The same rows, some data files at a time if the lake has files."""
+        """Yields a snapshot's matching rows, in batches of data files if the lake has files."""
         yield self.scan(0, columns)
         lake: Any = self._lake
         if snapshot and not hasattr(lake, "files"):
@@ -169,9 +169,9 @@ A snapshot is a number by which the same rows can be read again.
 
 
 def events_of(source: Source, lake: Lake, snapshots: Mapping[str, int] | None = None) -> EventTable:
-    """The table of a source: in the lake, or where it is. Raises ModuleNotFoundError.
+    """Opens a source's lake table or external table. May raise ModuleNotFoundError.
 
-    ``snapshots`` are those to read of the tables that its rows are joined with, by table.
+    ``snapshots`` maps each table that the source joins to the snapshot to read.
     """
     table = LakeEvents(lake, source.table) if source.at is None else open_outside(source)
     if not source.joins:

@@ -1,8 +1,8 @@
 """Exchange files, which move rows between tasks so that no process has to load a whole table.
 
 An exchange file is an Arrow file with one record batch per bucket, or per part of the spine. A task
-reads only the batch that it needs. The files are on a disk that all tasks share, or, by their
-address, on an object storage.
+reads only the batch that it needs. The files are on a disk that all tasks share, or in object
+storage.
 """
 
 from __future__ import annotations
@@ -23,21 +23,21 @@ Place = Path | str
 
 
 def write_split(
-    path: Place, table: pa.Table, place: npt.NDArray[np.int64], places: int
+    path: Place, table: pa.Table, partition_ids: npt.NDArray[np.int64], partitions: int
 ) -> list[int]:
-    """Writes one batch per place, with the rows in their order; returns the size of each."""
+    """Writes one batch per partition, preserving row order. Returns the batch sizes."""
     # NumPy sorts numbers of up to 16 bits by counting, which is ten times as fast.
-    order = np.argsort(place.astype(np.min_scalar_type(places)), kind="stable")
+    order = np.argsort(partition_ids.astype(np.min_scalar_type(partitions)), kind="stable")
     ordered = table.take(pa.array(order)).combine_chunks()
-    cuts = np.searchsorted(place[order], np.arange(places + 1)).tolist()
+    cuts = np.searchsorted(partition_ids[order], np.arange(partitions + 1)).tolist()
     with _created(path, table.schema) as writer:
-        for first, end in itertools.pairwise(cuts):
-            writer.write_batch(_one_batch(ordered.slice(first, end - first)))
-    return [end - first for first, end in itertools.pairwise(cuts)]
+        for start, end in itertools.pairwise(cuts):
+            writer.write_batch(_one_batch(ordered.slice(start, end - start)))
+    return [end - start for start, end in itertools.pairwise(cuts)]
 
 
 def write_parts(path: Place, parts: Iterable[pa.Table]) -> list[int]:
-    """Writes each part as one batch, with the columns of the first; returns the size of each."""
+    """Writes one batch per part, using the first part's schema. Returns the batch sizes."""
     rows: list[int] = []
     with ExitStack() as stack:
         for part in parts:
@@ -49,18 +49,20 @@ def write_parts(path: Place, parts: Iterable[pa.Table]) -> list[int]:
     return rows
 
 
-def read_place(paths: Sequence[Place], place: int) -> pa.Table:
-    """The rows that several exchange files hold for one place, in the order of the files."""
-    return pa.concat_tables(each_read(lambda path: open_place(path, place), paths, str(paths[0])))
+def read_place(paths: Sequence[Place], partition: int) -> pa.Table:
+    """Reads one partition from several exchange files, in file order."""
+    return pa.concat_tables(
+        each_read(lambda path: open_place(path, partition), paths, str(paths[0]))
+    )
 
 
-def open_place(path: Place, place: int) -> pa.Table:
-    """The rows of one exchange file for one place."""
-    return pa.Table.from_batches([open_exchange(path).get_batch(place)])
+def open_place(path: Place, partition: int) -> pa.Table:
+    """Reads one partition from an exchange file."""
+    return pa.Table.from_batches([open_exchange(path).get_batch(partition)])
 
 
 def open_exchange(path: Place) -> pa.ipc.RecordBatchFileReader:
-    """An exchange file, which is mapped into memory without a copy if it is on a disk."""
+    """Opens an exchange file. A local file is memory-mapped."""
     files, name = file_system(str(path))
     return pa.ipc.open_file(
         pa.memory_map(name) if is_local(str(path)) else files.open_input_file(name)

@@ -1,4 +1,4 @@
-"""What quotas need to know about a table, in a form that new snapshots only add to."""
+"""A table's usage for quota checks, updated incrementally from new snapshots."""
 
 from __future__ import annotations
 
@@ -37,14 +37,15 @@ class Footprint:
         return 0 if self.last is None else self.last.bytes
 
     def rows_since(self, start: int) -> int:
-        """The rows that were loaded from a time (UTC µs) on."""
+        """Counts the rows loaded since ``start`` (UTC µs)."""
         index = bisect_left(self.load_times, start)
         return self._total(len(self.load_times)) - self._total(index)
 
     def extended(self, history: History, summary: Mapping[str, str]) -> Footprint:
-        """The footprint after a history that starts with ``last``, or is the table's whole one.
+        """Returns this footprint updated with ``history``.
 
-        ``summary`` is that of the latest snapshot.
+        The history must be complete or start at ``last``. ``summary`` is the latest snapshot's
+        summary.
         """
         if not history.snapshots:
             return self
@@ -64,9 +65,9 @@ class Footprint:
 
 
 def loads(history: History, is_whole: bool = True) -> Iterator[tuple[int | None, Snapshot, int]]:
-    """Each snapshot that added rows other than a log's: the id before it, itself, and the rows.
+    """Yields (previous id, snapshot, rows added) for each load that is not from a stream.
 
-    A snapshot whose predecessor has expired is left out, because the difference is not known.
+    Skips snapshots whose predecessor has expired, because the difference is unknown.
     """
     snapshots = history.snapshots
     steps: list[tuple[Snapshot | None, Snapshot]] = [

@@ -1,4 +1,4 @@
-"""Adds files to the lake, or replaces a range with them: typed, validated, and all or none."""
+"""Validates files and loads them into the lake atomically, appending or replacing a range."""
 
 from __future__ import annotations
 
@@ -64,13 +64,13 @@ Mask = npt.NDArray[np.bool_]
 REASON, FILE = "__reason", "__file"
 """The columns that a dead letter has in addition to those of its source."""
 BROKEN = "not as expected: "
-"""What the reason of a dead letter begins with if a rule, whose name follows, rejected it."""
+"""The prefix of a dead letter's reason when a rule rejected it. The rule's name follows."""
 REPLACED = f"{MARK}replaced"
 """The summary key for the time at which a range was last replaced, UTC µs."""
 Range = tuple[int, int]
 """Start and end of a range of event times, UTC µs; the end is excluded."""
 ALL_TIME: Range = (-(1 << 62), 1 << 62)
-"""The range that has all rows of a table, even those without times of their own."""
+"""The range that covers all rows, including those without an event time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +176,7 @@ class Intake:
         remarks: Iterable[Remarks] = (),
         known: int = 0,
     ) -> IngestReport:
-        """The report for an intake that was committed; ``remarks`` are added to the files' own."""
+        """Builds the report for a committed load, adding ``remarks`` to the files' remarks."""
         skipped, conflicting = known if self.source.event_id else 0, counts["conflicting"]
         broken = {
             key.removeprefix(BROKEN): n for key, n in counts.items() if key.startswith(BROKEN)
@@ -207,7 +207,7 @@ def _kept(source: Source, count: int, rules: Iterable[str]) -> Iterator[str]:
     if count:
         letters = dead_letter_name(source)
         names = "; ".join(rules)
-        yield f"{count:,} rows are not as expected, but are kept (see {letters}): {names}"
+        yield f"{count:,} rows failed expectations but were loaded (see {letters}): {names}"
 
 
 def _conflicting(source: Source, count: int) -> Iterator[str]:
@@ -281,16 +281,16 @@ def open_rows(
     format: Format | None = None,
     needed: Needed | None = None,
 ) -> tuple[Source, list[TypedRows], Mapping[str, str]]:
-    """Opens files; returns the source with its schema, the files, and why columns are left out.
+    """Opens files. Returns the source with its schema, the files, and the skipped columns.
 
-    Raises BadInput if a file lacks a column. With a declared schema, all columns are required (for
-    JSON, only the times); without one, those that features need. Raises it, too, for a source whose
-    table is only read.
+    Raises BadInput if the source is read-only or a file lacks a required column. With a declared
+    schema, all columns are required (for JSON, only the times). Otherwise, only those that features
+    need are.
     """
     if source.at is not None:
         raise BadInput(
-            f"source {source.name!r} reads {source.table} where it is: it takes no files",
-            "Add the rows there, with the tool that writes that table.",
+            f"source {source.name!r} reads {source.table} in place and cannot ingest files",
+            "Add the rows with the tool that writes to that table.",
         )
     # A file may be named twice, such as by itself and through its folder.
     files = [*{os.path.abspath(file.path): file for file in data_files(paths)}.values()]
@@ -300,14 +300,14 @@ def open_rows(
     if source.schema is None:
         required = {*source.named_columns, *(needed or {})}
         source, left_out = with_open_schema(lake, source, files, format, needed or {})
-    opened = []
+    readers = []
     for file in files:
         rows = TypedRows.of(file, source.columns, format)
         _check_columns(rows, source, required)
-        why = f"not in the schema of {source.name}"
-        left_out = {**left_out, **{n: why for n in rows.others if n not in left_out}}
-        opened.append(rows)
-    return source, opened, left_out
+        reason = f"not in the schema of {source.name}"
+        left_out = {**left_out, **{n: reason for n in rows.others if n not in left_out}}
+        readers.append(rows)
+    return source, readers, left_out
 
 
 def _check_columns(rows: TypedRows, source: Source, required: Collection[str] | None) -> None:
@@ -339,9 +339,9 @@ def digest_of(rows: TypedRows, source: Source) -> str:
 class Screen:
     """Separates valid rows from dead letters, and counts both.
 
-    ``latest`` is the latest ``available_at`` that is accepted, UTC µs: ``tolerance`` after now.
-    Facts have always held if they are the ``first`` rows of their table. ``duplicates`` are the
-    sorted positions, among all rows that it will get, of those that break the uniqueness rule.
+    ``latest`` is the maximum accepted ``available_at`` in UTC µs: now plus ``tolerance``. ``first``
+    marks a table's first load, whose facts apply to all past times. ``duplicates`` holds the sorted
+    input positions of the rows that violate the uniqueness rule.
     """
 
     source: Source
@@ -356,8 +356,8 @@ class Screen:
     def accept(self, rows: pa.Table, file: str, known: KnownRows | None = None) -> pa.Table:
         """The valid rows that are not ``known``; invalid ones are kept as dead letters."""
         if self.source.available_at == APPENDED:  # files have no append time: use the event time
-            place = rows.column_names.index(APPENDED)
-            rows = rows.set_column(place, APPENDED, rows.column(self.source.event_time))
+            index = rows.column_names.index(APPENDED)
+            rows = rows.set_column(index, APPENDED, rows.column(self.source.event_time))
         if self.source.has_facts:
             now = self.latest - self.tolerance
             rows = with_times(rows, ALWAYS if self.first else now, now)
@@ -366,23 +366,27 @@ class Screen:
         no_event = event.is_null().to_numpy()
         no_available = available.is_null().to_numpy()
         malformed = no_event | no_available
-        early = pc.fill_null(pc.greater(available, self.latest), False).to_numpy() & ~malformed
-        unexpected = self._unexpected(rows, malformed | early)
-        wrong = np.any([np.zeros_like(early), *unexpected.values()], axis=0)
+        in_future = pc.fill_null(pc.greater(available, self.latest), False).to_numpy() & ~malformed
+        unexpected = self._unexpected(rows, malformed | in_future)
+        violates = np.any([np.zeros_like(in_future), *unexpected.values()], axis=0)
         is_kept = self.source.keeps_unexpected
-        refused = malformed | early | (wrong & (not is_kept))
-        bad, gone = int(malformed.sum()), int(refused.sum())
-        self.counts.update(accepted=rows.num_rows - gone, malformed=bad, refused=gone - bad)
-        self.counts["unexpected"] += int(wrong.sum()) * is_kept
-        for reason, chosen in (
+        refused = malformed | in_future | (violates & (not is_kept))
+        malformed_count, rejected_count = int(malformed.sum()), int(refused.sum())
+        self.counts.update(
+            accepted=rows.num_rows - rejected_count,
+            malformed=malformed_count,
+            refused=rejected_count - malformed_count,
+        )
+        self.counts["unexpected"] += int(violates.sum()) * is_kept
+        for reason, mask in (
             (f"no {self.source.event_time}", no_event),
             (f"no {self.source.available_at}", no_available & ~no_event),
-            (too_early(self.source, self.tolerance), early),
+            (too_early(self.source, self.tolerance), in_future),
             *unexpected.items(),
         ):
-            if chosen.any():
-                self._set_aside(rows.filter(pa.array(chosen)), reason, file)
-        self.counts.update({reason: int(chosen.sum()) for reason, chosen in unexpected.items()})
+            if mask.any():
+                self._set_aside(rows.filter(pa.array(mask)), reason, file)
+        self.counts.update({reason: int(mask.sum()) for reason, mask in unexpected.items()})
         valid = rows.filter(pa.array(~refused)) if refused.any() else rows
         if known is None:
             return valid
@@ -398,19 +402,19 @@ class Screen:
             letters = letters.append_column(name, pa.repeat(text, letters.num_rows))
         self.dead.append(letters)
 
-    def _unexpected(self, rows: pa.Table, others: Mask) -> dict[str, Mask]:
-        """The rows that are not as expected, by the reason, but for ``others``."""
-        chosen: dict[str, Mask] = {}
+    def _unexpected(self, rows: pa.Table, excluded: Mask) -> dict[str, Mask]:
+        """Returns a mask of rule violations per reason, ignoring the rows in ``excluded``."""
+        masks: dict[str, Mask] = {}
         if self.source.expect is None:
-            return chosen
+            return masks
         arrays = {name: rows.column(name).combine_chunks() for name in rows.column_names}
         reasons = self._next_duplicates(rows.num_rows) | self.source.unexpected(arrays)
         for row, reason in reasons.items():
-            if not others[row]:
-                if reason not in chosen:
-                    chosen[reason] = np.zeros(rows.num_rows, dtype=np.bool_)
-                chosen[reason][row] = True
-        return chosen
+            if not excluded[row]:
+                if reason not in masks:
+                    masks[reason] = np.zeros(rows.num_rows, dtype=np.bool_)
+                masks[reason][row] = True
+        return masks
 
     def _next_duplicates(self, count: int) -> dict[int, str]:
         """Advances by ``count`` rows; returns the reason for each duplicate among them, by row."""
@@ -423,11 +427,11 @@ class Screen:
 
 
 Share = Sequence[tuple[TypedRows, Sequence[int] | None]]
-"""The part of a load that one screen gets: files, each with its row groups or None for all."""
+"""One validator's part of a load: files, each with its row groups or None for all."""
 
 
 def whole_files(files: Iterable[TypedRows]) -> Share:
-    """The share with all rows of these files."""
+    """Returns a shard that covers all rows of the files."""
     return [(file, None) for file in files]
 
 
@@ -439,7 +443,7 @@ def find_duplicates(
     again: bool = False,
     span: Range | None = None,
 ) -> Sequence[Ints | None]:
-    """``Screen.duplicates`` for each share of a load, which replaces ``span`` if there is one.
+    """Returns the duplicate positions in each shard. ``span`` is the range being replaced.
 
     Reads nothing unless the source has a uniqueness rule. ``screen`` is not changed.
     """
@@ -480,20 +484,20 @@ def dead_letter_table(source: Source) -> TableSpec:
 
 
 def dead_letter_name(source: Source) -> str:
-    """The name of the table of a source's dead letters."""
+    """Returns the name of a source's dead-letter table."""
     return f"{source.table}{DEAD_LETTERS}"
 
 
 def store_dead_letters(
-    lake: Lake, source: Source, letters: Sequence[pa.Table], digest: str, kept: int = 0
+    lake: Lake, source: Source, letters: Sequence[pa.Table], digest: str, accepted: int = 0
 ) -> None:
-    """Adds dead letters to their table, once for each digest. ``kept`` of them were accepted."""
+    """Stores dead letters once per digest. ``accepted`` counts those that were also loaded."""
     if not letters:
         return
     table = dead_letter_table(source)
     lake.create(table)
     try:
-        lake.append(table.name, list(letters), digest=digest, summary={REPEATED: str(kept)})
+        lake.append(table.name, list(letters), digest=digest, summary={REPEATED: str(accepted)})
     except Conflict:
         return  # an earlier attempt stored them, but did not finish
 
@@ -501,27 +505,27 @@ def store_dead_letters(
 def typed_pieces(
     intake: Intake, screen: Screen, progress: Advance | None, known: KnownRows | None = None
 ) -> Iterator[pa.Table]:
-    """The valid rows of all files that are still to be read; ``screen`` counts them on the way."""
-    task, done = f"ingest {intake.source.name}", 0
+    """Yields the valid rows of all pending files, counting them in ``screen``."""
+    task, rows_read = f"ingest {intake.source.name}", 0
     total = sum(rows.reader.rows for rows in intake.todo)
     for rows in intake.todo:
         for table in rows.tables():
             yield screen.accept(table, rows.file.name, known)
-            done += table.num_rows
+            rows_read += table.num_rows
             if progress is not None:
-                progress(task, done, max(done, total))
+                progress(task, rows_read, max(rows_read, total))
 
 
 def _then_letters(
     lake: Lake, intake: Intake, screen: Screen, pieces: Iterator[pa.Table]
 ) -> Iterator[pa.Table]:
-    """The same rows. After the last of them, and before they are committed, stores dead letters."""
+    """Yields ``pieces``, then stores the dead letters before the rows are committed."""
     yield from pieces
     store_dead_letters(lake, intake.source, screen.dead, intake.digest, screen.counts["unexpected"])
 
 
 def nothing_to_do(lake: Lake, intake: Intake) -> IngestReport:
-    """The report of an intake whose files are all in the table already."""
+    """Returns the report for a load whose files were all ingested before."""
     report = intake.report(Counter(), lake.describe(intake.source.table).snapshot)
     return replace(report, nothing_to_do=True, remarks=intake.remarks)
 
@@ -539,17 +543,19 @@ def replace_range(
     needed: Needed | None = None,
     readers: Mapping[str, str] | None = None,
 ) -> IngestReport:
-    """Replaces all rows of the source's table in a range with those of the files.
+    """Replaces a source's rows in a time range with the rows in ``files``.
 
-    Makes one snapshot; repeating it gives the same rows. Raises the same errors as ``ingest``, and
-    BadInput for a row outside the range, if rejected rows would leave a day empty, if a
-    duplicate outside the range would begin to count, or if the files lack a column that has values
-    and other ``readers`` (in words, by column). The table is then unchanged.
+    Creates one snapshot, and is idempotent. ``readers`` maps columns to a description of their
+    other consumers.
+
+    Raises the same errors as ``ingest``. Also raises BadInput if a row is outside the range,
+    rejected rows would leave a day empty, a duplicate outside the range would take effect, or the
+    files lack a populated column in ``readers``. The table is unchanged after an error.
     """
     if source.has_facts and span != ALL_TIME:
         raise BadInput(
-            f"the rows of source {source.name!r} have no time, so no range of them can be replaced",
-            f"Add the new ones: tondo features ingest {source.name} FILE. To replace all rows, "
+            f"cannot replace a time range: source {source.name!r} has no event time",
+            f"To append rows, run: tondo features ingest {source.name} FILE. To replace all rows, "
             "add --replace all.",
         )
     intake = open_intake(lake, source, files, replacing=True, format=format, needed=needed)
@@ -558,43 +564,45 @@ def replace_range(
     screen = Screen(source, now + future_tolerance, future_tolerance, first=True)
     (screen.duplicates,) = find_duplicates(lake, screen, [whole_files(intake.todo)], span=span)
     time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
-    lacking = _lacking_columns(lake, intake)
-    counted = [*dict.fromkeys([*lacking, *source.given_columns])]
+    missing = _lacking_columns(lake, intake)
+    columns = [*dict.fromkeys([*missing, *source.given_columns])]
     old_days, new_days = Counter[int](), Counter[int]()
     old_values, new_values, old_rows = Counter[str](), Counter[str](), 0
-    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *counted])], old):
+    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *columns])], old):
         old_days.update(rows_by_day([piece[time]]))
-        old_values.update(value_counts(piece, counted))
+        old_values.update(value_counts(piece, columns))
         old_rows += piece.num_rows
     format = (format or Format()).over(source.format)
-    about_day = tuple(utc_day_remarks(span, format.zone))
+    day_remarks = tuple(utc_day_remarks(span, format.zone))
 
-    def checked(known: KnownRows) -> Iterator[pa.Table]:
-        is_elsewhere = known.ids_outside(*span)
-        rivals = []
-        for rows in _within(source, span, typed_pieces(intake, screen, progress), about_day):
+    def validate_rows(known: KnownRows) -> Iterator[pa.Table]:
+        has_outside_id = known.ids_outside(*span)
+        duplicates = []
+        for rows in _within(source, span, typed_pieces(intake, screen, progress), day_remarks):
             new_days.update(rows_by_day([rows[time]]))
-            new_values.update(value_counts(rows, counted))
+            new_values.update(value_counts(rows, columns))
             if source.event_id:
-                rivals.append(rows.filter(pa.array(is_elsewhere(rows))))
-                screen.counts["elsewhere"] += rivals[-1].num_rows
+                duplicates.append(rows.filter(pa.array(has_outside_id(rows))))
+                screen.counts["elsewhere"] += duplicates[-1].num_rows
             yield rows
         if span == ALL_TIME and old_rows and not new_days:
             raise BadInput(
                 f"replacing would leave {source.table} empty: the files have no valid rows",
                 "Nothing was changed. See how they are read with: tondo features preview FILE",
             )
-        reasons = Counter(why for letters in screen.dead for why in letters[REASON].to_pylist())
+        reasons = Counter(
+            reason for letters in screen.dead for reason in letters[REASON].to_pylist()
+        )
         if not source.has_facts:
             refuse_emptying(old_days, new_days, (each[time] for each in screen.dead), reasons)
         if new_days:  # otherwise whole rows are removed on purpose
-            at_risk = {name: who for name, who in (readers or {}).items() if name in lacking}
+            at_risk = {name: user for name, user in (readers or {}).items() if name in missing}
             refuse_erasing(source, old_values, new_values, at_risk)
         if source.event_id:
-            refuse_reviving(table, source, old, span, is_elsewhere, rivals)
+            refuse_reviving(table, source, old, span, has_outside_id, duplicates)
 
     with known_rows(lake, source) as known:
-        rows = _then_letters(lake, intake, screen, checked(known))
+        rows = _then_letters(lake, intake, screen, validate_rows(known))
         summary = {**intake.marks, REPLACED: str(now)}
         if span == ALL_TIME:
             summary |= marks_of_only(lake.describe(source.table), source, intake.digests, format)
@@ -602,16 +610,16 @@ def replace_range(
     report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (
         *report.remarks,
-        *about_day,
+        *day_remarks,
         *(() if source.has_facts else losses(source.table, old_days, new_days)),
-        *(erased_values(source.table, old_values, new_values, lacking) if new_days else ()),
+        *(erased_values(source.table, old_values, new_values, missing) if new_days else ()),
         *_elsewhere(source, screen.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
 
 
 def _lacking_columns(lake: Lake, intake: Intake) -> list[str]:
-    """The columns of the table that the source does not have, or one of the files."""
+    """Returns the table's columns that are missing from the source or from any file."""
     source = intake.source
     omitted = [
         name
@@ -625,8 +633,8 @@ def within(source: Source, span: Range) -> list[Condition]:
     """The conditions for the rows whose event time is in a range."""
     if span == ALL_TIME:
         return []
-    first, end = span
-    return [Condition(source.event_time, ">=", first), Condition(source.event_time, "<", end)]
+    start, end = span
+    return [Condition(source.event_time, ">=", start), Condition(source.event_time, "<", end)]
 
 
 def _elsewhere(source: Source, count: int) -> Iterator[str]:
@@ -641,10 +649,10 @@ def _elsewhere(source: Source, count: int) -> Iterator[str]:
 def _within(
     source: Source, span: Range, pieces: Iterator[pa.Table], remarks: Sequence[str]
 ) -> Iterator[pa.Table]:
-    first, end = span
+    start, end = span
     for rows in pieces:
         times = rows.column(source.event_time).cast(pa.int64())
-        outside = pc.or_(pc.less(times, first), pc.greater_equal(times, end))
+        outside = pc.or_(pc.less(times, start), pc.greater_equal(times, end))
         if pc.any(outside).as_py():
             time = rows.filter(outside).column(source.event_time)[0].as_py()
             raise BadInput(

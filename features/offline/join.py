@@ -31,16 +31,16 @@ from tondo.features.system.progress import Advance
 from tondo.features.values.naming import is_lake_table
 
 IN_MEMORY_ROWS = 500_000
-"""The most events that a join loads at once; with more it works in stages."""
+"""The maximum number of events for an in-memory join. Larger joins run in stages."""
 MOST_SPINE = 1_000_000
-"""The most rows of a spine that a join loads at once."""
+"""The maximum number of spine rows for an in-memory join."""
 MOST_THREADS = 8
-"""The most tasks at once in one process: each needs memory. A cluster can run more."""
+"""The maximum number of concurrent tasks per process, which limits memory use."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinReport:
-    """What a join wrote, the snapshot of every table that it read, and its errors and NaN."""
+    """A join's output, the snapshots that it read, and its counts of errors and NaNs."""
 
     out: str
     rows: int
@@ -73,7 +73,7 @@ class Join(Protocol):
 
 
 def local_join(lake: Lake, progress: Advance | None = None, as_of: int | None = None) -> Join:
-    """A join in this process, with the lake as it is, or as it was at ``as_of`` (UTC µs)."""
+    """Returns an in-process join over the current lake, or its state at ``as_of`` (UTC µs)."""
 
     def join(
         plan: ServicePlan, spine: pa.Table | str | Path, out: str | Path, **options: Any
@@ -114,24 +114,26 @@ def run_join(
     exchange: str = "",
     always_staged: bool = False,
 ) -> JoinReport:
-    """Joins a spine in stages, whose tasks ``run`` runs, or at once in memory if it is small.
+    """Joins a spine in memory if it is small, and otherwise in stages executed by ``run``.
 
-    The tasks exchange files beside the output or, if they do not share its disk, at the address
-    ``exchange`` on a storage.
+    Tasks exchange files next to the output. If they do not share that disk, pass an object storage
+    URL as ``exchange``.
     """
     started = time.monotonic()
     check_output(out)
-    read = read_snapshots(plan, lake, snapshots)
+    snapshot_ids = read_snapshots(plan, lake, snapshots)
     bad = BadValues()
-    with held(lake, read), ExitStack() as stack:
+    with held(lake, snapshot_ids), ExitStack() as stack:
 
         def scratch() -> Place:
             if exchange:
                 return stack.enter_context(scratch_at(exchange))
             return stack.enter_context(scratch_beside(out))
 
-        outside = copy_outside(plan, lake, read, spine, time_column, inclusive, run, scratch)
-        sources = files_of(plan, lake, read, outside)
+        outside = copy_outside(
+            plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch
+        )
+        sources = files_of(plan, lake, snapshot_ids, outside)
         events = sum(files.rows for files in sources.values()) if sources else 0
         is_small = events <= IN_MEMORY_ROWS and _spine_rows(spine) <= MOST_SPINE
         if sources is None or (is_small and not always_staged):
@@ -142,7 +144,7 @@ def run_join(
                 rows,
                 time_column=time_column,
                 inclusive=inclusive,
-                snapshots=read,
+                snapshots=snapshot_ids,
                 outside=outside,
                 bad=bad,
             )
@@ -152,7 +154,7 @@ def run_join(
             buckets = bucket_count(max(events, _spine_rows(spine)), workers)
             job = Job(plan, time_column, inclusive, scratch(), buckets)
             count = staged_join(job, spine, sources, out, run, bad)
-    return JoinReport(str(out), count, time.monotonic() - started, read, bad)
+    return JoinReport(str(out), count, time.monotonic() - started, snapshot_ids, bad)
 
 
 def join_table(
@@ -166,12 +168,12 @@ def join_table(
     outside: Mapping[str, EventFiles] | None = None,
     bad: BadValues | None = None,
 ) -> pa.Table:
-    """The same join in memory, for spines and sources that fit.
+    """Runs a point-in-time join in memory and returns the result.
 
-    ``outside`` has the events that were already copied from elsewhere, by source. Errors and NaN
-    are counted in ``bad``.
+    ``outside`` maps external sources to their already copied events. Errors and NaNs are counted in
+    ``bad``.
     """
-    read, copies = read_snapshots(plan, lake, snapshots), outside or {}
+    snapshot_ids, copies = read_snapshots(plan, lake, snapshots), outside or {}
     span = span_of(spine, plan, time_column, plan.lag)
     events = {}
     for name, (source, columns) in columns_read(plan).items():
@@ -179,24 +181,26 @@ def join_table(
             events[name] = read_files(copies[name].files, source, columns)
         else:
             where = conditions_for(plan.views_of(name), span, inclusive)
-            events[name] = events_of(source, lake, read).scan(read[source.table], columns, where)
+            events[name] = events_of(source, lake, snapshot_ids).scan(
+                snapshot_ids[source.table], columns, where
+            )
     return join_in_memory(plan, events, spine, time_column, inclusive, bad)
 
 
 def columns_read(plan: ServicePlan) -> dict[str, tuple[Source, list[str]]]:
-    """Each source by its name, with the columns that the plan's views need."""
-    read: dict[str, tuple[Source, list[str]]] = {}
+    """Maps each source name to the source and the columns that the plan's views need."""
+    by_source: dict[str, tuple[Source, list[str]]] = {}
     for view in plan.views:
         source = view.view.source
-        _, columns = read.setdefault(source.name, (source, []))
+        _, columns = by_source.setdefault(source.name, (source, []))
         columns += [name for name in view.source_columns if name not in columns]
-    return read
+    return by_source
 
 
 def read_snapshots(
     plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int] | None = None
 ) -> dict[str, int]:
-    """The snapshot to read of every table: from ``snapshots``, else the latest (0 if it is empty).
+    """Returns each table's snapshot from ``snapshots``, or the latest (0 if it is empty).
 
     Raises NotFound for a missing table, with a hint to ingest it.
     """
@@ -207,7 +211,7 @@ def read_snapshots(
 
 
 def snapshots_as_of(plan: ServicePlan, lake: Lake, moment: int) -> dict[str, int]:
-    """The snapshot of every table that was the latest at a time (UTC µs); 0 if there was none yet.
+    """Returns each table's snapshot at ``moment`` (UTC µs), or 0 if it had none yet.
 
     Raises NotFound for a missing table or a snapshot that was removed.
     """
@@ -217,7 +221,7 @@ def snapshots_as_of(plan: ServicePlan, lake: Lake, moment: int) -> dict[str, int
 
 @contextmanager
 def held(lake: Lake, snapshots: Mapping[str, int]) -> Iterator[None]:
-    """Keeps the lake's snapshots, by table, from being removed while they are read."""
+    """Prevents the given snapshots from expiring while the context is open."""
     with ExitStack() as readers:
         for table, snapshot in snapshots.items():
             if is_lake_table(table):
@@ -228,9 +232,9 @@ def held(lake: Lake, snapshots: Mapping[str, int]) -> Iterator[None]:
 def files_of(
     plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int], outside: Mapping[str, EventFiles]
 ) -> dict[str, EventFiles] | None:
-    """The data files of every source of a plan, or None for a lake without files.
+    """Returns each source's data files, or None for a lake without files.
 
-    ``outside`` has those that were copied from elsewhere, by source.
+    ``outside`` maps external sources to their copied files.
     """
     list_files = getattr(lake, "files", None)
     if list_files is None:
@@ -247,7 +251,7 @@ def files_of(
 
 
 def rows_to_join(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) -> int:
-    """How many rows a join reads: those of the spine, and the events of the plan's lake tables."""
+    """Counts the spine rows and lake events that a join reads."""
     tables = sources_behind(columns_read(plan)).keys() & {*lake.tables()}
     return _spine_rows(spine) + sum(lake.describe(table).rows for table in tables)
 
@@ -260,15 +264,15 @@ def _spine_rows(spine: pa.Table | str | Path) -> int:
 
 
 def in_this_process(progress: Advance | None = None, threads: int = 1, job: str = "join") -> Runner:
-    """Runs the tasks of a stage in threads: NumPy and Arrow release the interpreter lock."""
+    """Returns a runner that uses threads, since NumPy and Arrow release the GIL."""
 
     def run(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
         results = []
         with ThreadPoolExecutor(threads) as pool:
-            for done, result in enumerate(pool.map(task, work), 1):
+            for completed, result in enumerate(pool.map(task, work), 1):
                 results.append(result)
                 if progress is not None:
-                    progress(f"{job} {stage}", done, len(work))
+                    progress(f"{job} {stage}", completed, len(work))
         return results
 
     return run

@@ -1,4 +1,4 @@
-"""The tasks of a staged join: their input as data, and the files for their results."""
+"""The inputs and result files of a staged join's tasks."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from tondo.features.values.dtypes import as_dtype, to_arrow
 from tondo.features.values.windows import hop_of, window_start
 
 _MOST_GROUPS = 8
-"""The most tasks for features over all history, because each of them sorts all events."""
+"""The maximum number of tasks for unwindowed features. Each task sorts all events."""
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """What all tasks of a join share. ``folder`` is scratch space that all of them can access."""
+    """The settings common to a join's tasks. ``folder`` is their shared scratch space."""
 
     plan: ServicePlan
     time_column: str
@@ -51,7 +51,7 @@ class Job:
         return f"{self.folder}/events-{sides.index(event_side(view))}-{chunk}.arrow"
 
     def finished_part(self, part: int) -> str:
-        """A part of the spine as it goes into the output."""
+        """Returns the path of a spine part with all features joined."""
         return f"{self.folder}/part-{part}.arrow"
 
 
@@ -59,7 +59,7 @@ class Job:
 class EventChunk:
     """Stage 1: some files of a source, to be split by one view's entity key.
 
-    ``repeated`` are files with the numbers of rows to leave out.
+    The ``repeated`` files list the row numbers of duplicates to skip.
     """
 
     view: ViewPlan
@@ -88,7 +88,7 @@ class BucketRange:
     """Stage 2: one bucket of one view, for some parts of the spine.
 
     There are ``rows`` events. If the table is bucketed by the view's key, they are in its own
-    ``files``, and the rows in ``repeated`` are left out. Otherwise they are in ``exchanged``, the
+    ``files``, and the rows in ``repeated`` are skipped. Otherwise they are in ``exchanged``, the
     files that stage 1 wrote.
     """
 
@@ -112,47 +112,47 @@ class BucketRange:
 
     @property
     def result(self) -> str:
-        """The features of these rows, one batch per part of the range."""
+        """The path of this task's result file, which has one batch per spine part."""
         share = 0 if self.share is None else self.share.number
         name = f"view-{self.index}-{self.bucket}-{self.parts.start}-{share}.arrow"
         return f"{self.job.folder}/{name}"
 
 
 def event_side(view: ViewPlan) -> tuple[str, tuple[str, ...]]:
-    """What determines how a view's events are split: their source and the entity's key."""
+    """Returns the source and entity key, which determine how a view's events are split."""
     return view.view.source.name, view.view.entity.keys
 
 
-def cut_times(work: BucketRange, most: int) -> list[int]:
-    """Times, UTC µs, between which a bucket has about ``most`` events; sorted and distinct."""
+def cut_times(work: BucketRange, max_rows: int) -> list[int]:
+    """Returns sorted, distinct times (UTC µs) that split a bucket every ``max_rows`` events."""
     column = work.view.view.source.event_time
     pieces = _pieces(work, [column])
     times = np.concatenate([micros(piece.column(column).drop_null()) for piece in pieces])
-    places = np.arange(most, len(times), most)
-    return np.unique(np.partition(times, places)[places]).tolist() if len(places) else []
+    indices = np.arange(max_rows, len(times), max_rows)
+    return np.unique(np.partition(times, indices)[indices]).tolist() if len(indices) else []
 
 
 def divided(work: BucketRange, cuts: Sequence[int]) -> list[BucketRange]:
-    """The smaller tasks that together do the work of one.
+    """Splits an oversized task into smaller tasks.
 
     The rows of one key cannot be split by hash. Windowed features are therefore divided by query
     time: each task reads the events of its own time span and of the windows before it. Features
     over all history need every event and are divided by feature. Each value is still computed in
-    one piece and by the same kernel, so the division changes none.
+    one piece and by the same kernel, so splitting does not change results.
     """
     view = work.view
     windowed = tuple(name for name in view.features if _is_windowed(view, name))
-    lasting = [name for name in view.features if name not in windowed]
-    size = max(1, -(-len(lasting) // _MOST_GROUPS))
-    groups = [tuple(lasting[i : i + size]) for i in range(0, len(lasting), size)]
+    unwindowed = [name for name in view.features if name not in windowed]
+    size = max(1, -(-len(unwindowed) // _MOST_GROUPS))
+    groups = [tuple(unwindowed[i : i + size]) for i in range(0, len(unwindowed), size)]
     spans = list(itertools.pairwise([None, *cuts, None])) if windowed else []
     shares = [(windowed, *span) for span in spans] + [(group, None, None) for group in groups]
     return [replace(work, share=Share(i, *share)) for i, share in enumerate(shares)]
 
 
 def _is_windowed(view: ViewPlan, feature: str) -> bool:
-    alone = ViewPlan.of(view.role, view.view, view.key_columns, (feature,))
-    return all(part.window is not None for part in alone.aggregations.values())
+    feature_plan = ViewPlan.of(view.role, view.view, view.key_columns, (feature,))
+    return all(part.window is not None for part in feature_plan.aggregations.values())
 
 
 def events_of(work: BucketRange) -> pa.Table:
@@ -180,16 +180,16 @@ def between(rows: pa.Table, column: str, start: int | None, end: int | None) -> 
     if start is None and end is None:
         return rows
     times = numbers_of(as_dtype(rows.column(column), "time"))
-    chosen = np.ones(rows.num_rows, dtype=bool)
+    mask = np.ones(rows.num_rows, dtype=bool)
     if start is not None:
-        chosen &= times >= start
+        mask &= times >= start
     if end is not None:
-        chosen &= times < end
-    return rows.filter(pa.array(chosen))
+        mask &= times < end
+    return rows.filter(pa.array(mask))
 
 
 def _pieces(work: BucketRange, columns: Sequence[str]) -> Iterator[pa.Table]:
-    """Some columns of a bucket's events, file by file."""
+    """Reads the given columns of a bucket's events, one file at a time."""
     yield from each_file(work.files, work.view.view.source, columns, work.repeated)
     for path in work.exchanged:
         yield open_place(path, work.bucket).select(columns)
@@ -204,7 +204,7 @@ class IdChunk:
 
     Rows with equal ids are one event, whatever their keys. Tasks of one key's bucket see only their
     own events, so events are bucketed once more, by id. The numbers of the repeated rows are
-    written in sorted order, and readers of the events leave these rows out.
+    written in sorted order, and readers of the events skip these rows.
     """
 
     source: Source
@@ -242,10 +242,10 @@ def buckets_of_ids(events: pa.Table, source: Source, buckets: int) -> npt.NDArra
     ids = event_ids(events, source)
     if pa.types.is_floating(ids.type):
         ids = pc.add(ids, 0.0).cast(pa.string())
-    place = bucket_of(pa.table({_ID: ids}), buckets)
+    bucket_ids = bucket_of(pa.table({_ID: ids}), buckets)
     nulls = np.flatnonzero(ids.is_null())
-    place[nulls] = np.arange(len(nulls)) % buckets
-    return place
+    bucket_ids[nulls] = np.arange(len(nulls)) % buckets
+    return bucket_ids
 
 
 def find_repeated(work: IdBucket) -> int:

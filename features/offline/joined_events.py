@@ -1,4 +1,4 @@
-"""The events of a joined source, each with features of other entities as of when it was known."""
+"""Enriches a joined source's events with other entities' point-in-time features."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ from tondo.features.system.lake_files import ahead
 
 _THREADS = 2
 FEW_EVENTS = 1_000_000
-"""The most events of other entities that stay in memory, where every piece sorts them again."""
+"""The maximum number of joined events to hold in memory. Each batch re-sorts them."""
 
 
 class JoinedEvents:
-    """The table of a source with its joined columns, which are computed when they are read.
+    """A source's table plus its joined columns, which are computed on read.
 
-    ``snapshots`` are those of the tables behind them, by default the latest.
+    ``snapshots`` selects the snapshots of the joined tables, and defaults to the latest.
     """
 
     def __init__(
@@ -59,31 +59,31 @@ class JoinedEvents:
     def pieces(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> Iterator[pa.Table]:
-        """The same rows, in pieces that fit into memory."""
+        """Yields a snapshot's matching rows in batches that fit in memory."""
         plan = join_plan(self._source, columns)
         if plan is None:
             yield from self._table.pieces(snapshot, columns, where)
             return
-        known = self._source.available_at
-        own = [name for name in columns if name not in self._source.joined]
-        read = [*dict.fromkeys([*own, *plan.key_columns, known])]
+        time_column = self._source.available_at
+        base_columns = [name for name in columns if name not in self._source.joined]
+        required = [*dict.fromkeys([*base_columns, *plan.key_columns, time_column])]
         snapshots = read_snapshots(plan, self._lake, self._snapshots)
         join = _piece_by_piece if _has_few_events(plan, self._lake) else _in_stages
-        pieces = self._table.pieces(snapshot, read, where)
-        for rows in join(plan, self._lake, snapshots, pieces, known):
+        pieces = self._table.pieces(snapshot, required, where)
+        for rows in join(plan, self._lake, snapshots, pieces, time_column):
             yield rows.select(columns)
 
     def count_bad_values(self, snapshot: int, plan: ServicePlan) -> tuple[BadValues, int]:
         """The errors and NaN in the joined columns of a plan, and the number of rows."""
-        known = self._source.available_at
-        pieces = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, known])])
+        time_column = self._source.available_at
+        pieces = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, time_column])])
         with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
-            report = _join_all(plan, self._lake, self._snapshots, pieces, known, folder)
+            report = _join_all(plan, self._lake, self._snapshots, pieces, time_column, folder)
         return report.bad_values, report.rows
 
 
 def _has_few_events(plan: ServicePlan, lake: Lake) -> bool:
-    """Whether a plan is known to read few events; tables outside do not tell their size."""
+    """Checks whether a plan reads few events. The size of external tables is unknown."""
     is_outside = any(view.view.source.at is not None for view in plan.views)
     return not is_outside and rows_to_join(plan, lake, pa.table({})) <= FEW_EVENTS
 
@@ -93,14 +93,14 @@ def _piece_by_piece(
     lake: Lake,
     snapshots: Mapping[str, int],
     pieces: Iterable[pa.Table],
-    known: str,
+    time_column: str,
 ) -> Iterator[pa.Table]:
-    """The pieces with the plan's columns, as of the times in their column ``known``."""
+    """Joins each batch in memory, as of the times in ``time_column``."""
     events = {
         name: events_of(source, lake).scan(snapshots[source.table], columns)
         for name, (source, columns) in columns_read(plan).items()
     }
-    return ahead(lambda rows: join_in_memory(plan, events, rows, known), pieces, _THREADS)
+    return ahead(lambda rows: join_in_memory(plan, events, rows, time_column), pieces, _THREADS)
 
 
 def _in_stages(
@@ -108,11 +108,11 @@ def _in_stages(
     lake: Lake,
     snapshots: Mapping[str, int],
     pieces: Iterable[pa.Table],
-    known: str,
+    time_column: str,
 ) -> Iterator[pa.Table]:
-    """The same rows, from one join that has all pieces as its spine and reads each event once."""
+    """Joins all batches as a single spine, so that each event is read only once."""
     with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
-        out = Path(_join_all(plan, lake, snapshots, pieces, known, folder).out)
+        out = Path(_join_all(plan, lake, snapshots, pieces, time_column, folder).out)
         joined = open_exchange(out).read_all()  # mapped into memory, so it outlasts the folder
     return (joined.slice(start, PART_ROWS) for start in range(0, joined.num_rows or 1, PART_ROWS))
 
@@ -122,10 +122,10 @@ def _join_all(
     lake: Lake,
     snapshots: Mapping[str, int] | None,
     pieces: Iterable[pa.Table],
-    known: str,
+    time_column: str,
     folder: Path,
 ) -> JoinReport:
     """Joins all pieces at once, and writes the result into a file in the folder."""
     write_parts(folder / "rows.arrow", pieces)
     rows, out = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
-    return join_local(plan, lake, rows, out, time_column=known, snapshots=snapshots)
+    return join_local(plan, lake, rows, out, time_column=time_column, snapshots=snapshots)

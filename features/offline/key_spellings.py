@@ -17,7 +17,7 @@ _ANY_SPELLING = "|".join(_SPELLINGS)
 
 
 def key_spelling_remarks(pieces: Iterable[pa.Table | pa.RecordBatch], where: str) -> Iterator[str]:
-    """Remarks on the text columns of the pieces, which are rows of ``where``."""
+    """Reports suspiciously formatted keys. ``where`` names the data in the message."""
     counts = Counter[tuple[str, str]]()
     for piece in pieces:
         for name, column in zip(piece.schema.names, piece.columns, strict=True):
@@ -28,5 +28,5 @@ def key_spelling_remarks(pieces: Iterable[pa.Table | pa.RecordBatch], where: str
     for (name, problem), count in (+counts).items():
         yield (
             f"in {count:,} of the rows of {where}, {name} {problem}. Keys and ids match only if "
-            "their texts are equal"
+            "the strings are identical"
         )

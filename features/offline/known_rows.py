@@ -32,14 +32,14 @@ Filter = Callable[[pa.Table], pa.Table]
 _READ_ROWS = 500_000
 """The number of rows to read at once; a single file may have more."""
 _FEW_ROWS = 50_000
-"""Up to this many ids are searched for in the stored ones, instead of hashing all of those."""
+"""Up to this many ids are looked up directly, instead of hashing all stored ids."""
 
 
 class KnownRows:
     """Compares new rows with a source's table; created by ``known_rows``.
 
     ``count`` is the number of rows passed to ``split`` that the table already had. With ``again``,
-    such rows are added all the same, and not counted. ``redelivered`` of them were stored with
+    such rows are added anyway, and not counted. ``redelivered`` of them were stored with
     another ``available_at``.
     """
 
@@ -49,12 +49,14 @@ class KnownRows:
         self._table, self._source, self._again = table, source, again
         self._times = _SeenRows(table, [source.event_time], halves=1)
         # A row from a file and one from the stream differ in when they became available. Without
-        # an id they count twice all the same.
+        # an id they still count twice.
         self._rows = _SeenRows(
             table, [*(source.columns if source.event_id else source.given_columns)]
         )
-        is_own = source.available_at != source.event_time
-        content = [name for name in source.columns if not (is_own and name == source.available_at)]
+        is_separate = source.available_at != source.event_time
+        content = [
+            name for name in source.columns if not (is_separate and name == source.available_at)
+        ]
         self._contents = _SeenRows(table, content)
         self._loaded_ids = _SeenIds(
             table, lambda rows: rows.filter(rows[OFFSET].is_null()) if table.is_streamed else rows
@@ -78,10 +80,10 @@ class KnownRows:
         is_taken = (
             is_loaded | self._streamed_ids.has(rows) if self._table.is_streamed else is_loaded
         )
-        rivals = np.flatnonzero(is_taken & ~is_equal)
+        candidates = np.flatnonzero(is_taken & ~is_equal)
         differs = np.zeros(rows.num_rows, dtype=bool)
-        differs[rivals] = ~self._equal(self._contents, rows.take(pa.array(rivals)))
-        # A file may tell that a streamed event was known earlier, so that copy is added.
+        differs[candidates] = ~self._equal(self._contents, rows.take(pa.array(candidates)))
+        # A file may show that a streamed event was known earlier, so that copy is added.
         is_redelivered = is_loaded & ~is_equal & ~differs
         is_known = is_redelivered | (is_equal & (not self._again))
         self.redelivered += int(is_redelivered.sum())
@@ -92,13 +94,13 @@ class KnownRows:
         return rows.filter(pa.array(~dropped)), rows.filter(pa.array(differs))
 
     def ids_outside(self, first: int, end: int) -> Callable[[pa.Table], Mask]:
-        """A test for rows whose id is stored with an event time outside ``[first, end)``."""
+        """Returns a predicate for ids stored with an event time outside ``[first, end)``."""
         return self.values_outside(self._source.id_columns, first, end)
 
     def values_outside(
         self, columns: Sequence[str], first: int, end: int
     ) -> Callable[[pa.Table], Mask]:
-        """Like ``ids_outside``, with other columns in place of the event id."""
+        """Returns a predicate for ``columns`` values stored outside ``[first, end)``."""
 
         def outside(rows: pa.Table) -> pa.Table:
             times = micros(rows.column(self._source.event_time))
@@ -107,21 +109,21 @@ class KnownRows:
         return _SeenIds(replace(self._table, id_columns=columns), outside).has
 
     def _equal(self, seen: _SeenRows, rows: pa.Table) -> Mask:
-        places = self._times.places(rows)
+        positions = self._times.positions(rows)
         is_equal = np.zeros(rows.num_rows, dtype=bool)
-        is_equal[places[seen.places(rows.take(pa.array(places)))]] = True
+        is_equal[positions[seen.positions(rows.take(pa.array(positions)))]] = True
         return is_equal
 
 
 def complete(rows: pa.Table, columns: Sequence[str]) -> Mask:
-    """Whether each row has values in all these columns."""
+    """Returns a mask of the rows that have no null in ``columns``."""
     masks = [rows.column(name).is_valid().to_numpy() for name in columns]
     return np.asarray(np.logical_and.reduce(masks), dtype=bool)
 
 
 @contextmanager
 def known_rows(lake: Lake, source: Source, again: bool = False) -> Iterator[KnownRows]:
-    """Compares rows with the current snapshot of a source's table, which is kept meanwhile."""
+    """Pins the current snapshot of a source's table, for comparing new rows with it."""
     snapshot = lake.describe(source.table).snapshot or 0
     with lake.reading(source.table, snapshot):
         yield KnownRows(_table(lake, source, snapshot), again)
@@ -139,8 +141,8 @@ class _Table:
     id_columns: Sequence[str]
     snapshot: int
     files: Sequence[EventFile]
-    least: Ints
-    most: Ints
+    lower: Ints
+    upper: Ints
 
     @property
     def is_streamed(self) -> bool:
@@ -148,15 +150,15 @@ class _Table:
         return self.source.stream is not None
 
     def at_times_of(self, rows: pa.Table) -> Ints:
-        """The numbers of the files whose range contains the event time of one of the rows."""
-        return _covering(self.least, self.most, micros(rows.column(self.source.event_time)))
+        """Returns the indices of files whose time range contains any row's event time."""
+        return _covering(self.lower, self.upper, micros(rows.column(self.source.event_time)))
 
     def with_ids_of(self, rows: pa.Table) -> Ints:
-        """The numbers of the files that may have the event id of one of the rows."""
+        """Returns the indices of files that may contain any row's event id."""
         if self.source.event_time in self.id_columns:
             return self.at_times_of(rows)
-        files = np.arange(len(self.least))
-        for name, (least, most) in self._id_ranges.items():
+        files = np.arange(len(self.lower))
+        for name, (lower, upper) in self._id_ranges.items():
             values = rows.column(name).drop_null()
             if pa.types.is_string(values.type):
                 ends = pc.min_max(values.cast(pa.binary())).as_py()
@@ -164,11 +166,11 @@ class _Table:
                     return files[:0]
                 overlaps = [
                     low is None or high is None or (low <= ends["max"] and ends["min"] <= high)
-                    for low, high in zip(least, most, strict=True)
+                    for low, high in zip(lower, upper, strict=True)
                 ]
                 near = np.flatnonzero(overlaps)
             else:
-                near = _covering(least, most, values.cast(pa.int64()).to_numpy())
+                near = _covering(lower, upper, values.cast(pa.int64()).to_numpy())
             files = np.intersect1d(files, near)
         return files
 
@@ -181,11 +183,11 @@ class _Table:
             dtype = self.source.columns[name]
             if dtype != "bool":
                 read = lake.bounds if dtype == "str" else lake.ranges
-                _, least, most = zip(
+                _, lower, upper = zip(
                     *read(self.source.table, name, snapshot=self.snapshot), strict=True
                 )
                 ranges[name] = (
-                    (least, most) if dtype == "str" else (np.array(least), np.array(most))
+                    (lower, upper) if dtype == "str" else (np.array(lower), np.array(upper))
                 )
         return ranges
 
@@ -198,16 +200,16 @@ class _Table:
             yield read_files(group, self.source, columns)
 
 
-def _covering(least: Ints, most: Ints, values: Ints) -> Ints:
-    """The numbers of the ranges that contain one of the values."""
+def _covering(lower: Ints, upper: Ints, values: Ints) -> Ints:
+    """Returns the indices of the ranges that contain any of the values."""
     if not len(values):
         return np.zeros(0, dtype=np.int64)
-    near = np.flatnonzero((least <= values.max()) & (most >= values.min()))
+    near = np.flatnonzero((lower <= values.max()) & (upper >= values.min()))
     if not len(near):
         return near
     ordered = np.sort(values)
-    first = np.searchsorted(ordered, least[near])
-    return near[first < np.searchsorted(ordered, most[near], side="right")]
+    first = np.searchsorted(ordered, lower[near])
+    return near[first < np.searchsorted(ordered, upper[near], side="right")]
 
 
 def _table(lake: Lake, source: Source, snapshot: int) -> _Table:
@@ -218,8 +220,8 @@ def _table(lake: Lake, source: Source, snapshot: int) -> _Table:
             ranges.append(span)
     elif snapshot:
         ranges.append([-(1 << 63), (1 << 63) - 1])
-    least, most = np.array(ranges, np.int64).reshape(-1, 2).T
-    return _Table(lake, source, source.id_columns, snapshot, files, least, most)
+    lower, upper = np.array(ranges, np.int64).reshape(-1, 2).T
+    return _Table(lake, source, source.id_columns, snapshot, files, lower, upper)
 
 
 class _SeenRows:
@@ -236,25 +238,25 @@ class _SeenRows:
         folder: Path | None = getattr(table.lake, "root", None)
         self._halves = [NumberSet(folder) for _ in range(halves)]
 
-    def places(self, rows: pa.Table) -> Ints:
+    def positions(self, rows: pa.Table) -> Ints:
         """The positions of the rows whose columns match a row of the table."""
         files = self._files_for(rows)
         if not len(files):
             return files
         self._add([file for file in files.tolist() if file not in self._read])
-        places = np.arange(rows.num_rows)
+        positions = np.arange(rows.num_rows)
         for half, numbers in zip(self._halves, self._digests(rows), strict=False):
-            places = places[half.has(numbers[places])]
-        return places
+            positions = positions[half.has(numbers[positions])]
+        return positions
 
     def _files_for(self, rows: pa.Table) -> Ints:
         return self._table.at_times_of(rows)
 
-    def _stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
+    def _read_stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
         return self._table.read(files, self._columns)
 
     def _add(self, files: Sequence[int]) -> None:
-        for rows in self._stored(files) if files else ():
+        for rows in self._read_stored(files) if files else ():
             for half, numbers in zip(self._halves, self._digests(rows), strict=False):
                 half.add(numbers)
         self._read.update(files)
@@ -272,23 +274,23 @@ class _SeenIds(_SeenRows):
         self._is_first_call = True
 
     def has(self, rows: pa.Table) -> Mask:
-        """Whether the id of each row is among them; an id with a null never is."""
+        """Returns a mask of the rows whose id is stored. Ids with a null never match."""
         # Most loads are one small piece. For more pieces, it is faster to hash stored ids once.
         is_small = self._is_first_call and rows.num_rows <= _FEW_ROWS
         self._is_first_call = False
         is_known = np.zeros(rows.num_rows, dtype=bool)
-        is_known[self._search(rows) if is_small else self.places(rows)] = True
+        is_known[self._search(rows) if is_small else self.positions(rows)] = True
         return is_known & complete(rows, self._columns)
 
     def _search(self, rows: pa.Table) -> Ints:
-        """The same as ``places``, but it keeps only the stored ids that match."""
+        """Returns the positions of rows with a stored id, hashing only candidate matches."""
         source = self._table.source
         ids = typed_columns(rows, source, self._columns)
         # Arrow tells 0.0 from −0.0, so floats are left to the digests.
         searched = [name for name in ids if source.columns[name] != "float"]
         matches = set[tuple[int, int]]()
         files = self._files_for(rows).tolist()
-        for stored in self._stored(files) if files else ():
+        for stored in self._read_stored(files) if files else ():
             is_match = np.ones(stored.num_rows, dtype=bool)
             for name, values in typed_columns(stored, source, searched).items():
                 is_match &= pc.is_in(values, ids[name]).to_numpy(zero_copy_only=False)
@@ -301,7 +303,7 @@ class _SeenIds(_SeenRows):
     def _files_for(self, rows: pa.Table) -> Ints:
         return self._table.with_ids_of(rows)
 
-    def _stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
+    def _read_stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
         source = self._table.source
         columns = dict.fromkeys([*self._columns, source.event_time, source.available_at, OFFSET])
         return (self._keep(in_time(rows, source)) for rows in self._table.read(files, [*columns]))
@@ -336,11 +338,11 @@ class NumberSet:
     def has(self, numbers: Numbers) -> npt.NDArray[np.bool_]:
         """Whether each of the numbers is in the set."""
         order = np.argsort(numbers)
-        ordered = numbers[order]  # neighbours are then looked up in the same part of a file
+        ordered = numbers[order]  # neighbors are then looked up in the same part of a file
         are_known = np.zeros(len(numbers), dtype=bool)
         for run in self._runs:
-            places = np.searchsorted(run, ordered)
-            are_known[order] |= run[np.minimum(places, len(run) - 1)] == ordered
+            positions = np.searchsorted(run, ordered)
+            are_known[order] |= run[np.minimum(positions, len(run) - 1)] == ordered
         return are_known
 
     def _merged(self, a: Numbers, b: Numbers) -> Numbers:
@@ -350,8 +352,8 @@ class NumberSet:
             return np.sort(np.concatenate([a, b]))
         edges = np.array([(part << 64) // parts for part in range(1, parts)], dtype=np.uint64)
         with tempfile.TemporaryFile(dir=self._folder) as file:
-            for one, other in zip(_split(a, edges), _split(b, edges), strict=True):
-                file.write(np.sort(np.concatenate([one, other])).data)
+            for left, right in zip(_split(a, edges), _split(b, edges), strict=True):
+                file.write(np.sort(np.concatenate([left, right])).data)
             file.flush()
             return np.memmap(file, dtype=np.uint64, mode="r")
 
@@ -374,8 +376,8 @@ def row_digests(columns: Sequence[pa.Array]) -> Words:
     random for each process: nobody can construct a collision, and digests from different processes
     are not comparable.
 
-    The columns are numbers, booleans, times, texts, or lists of these. Null equals null, NaN equals
-    NaN, and −0.0 equals 0.0.
+    The columns are numbers, booleans, times, strings, or lists of these. Null equals null, NaN
+    equals NaN, and −0.0 equals 0.0.
     """
     digests = np.zeros((2, len(columns[0])), dtype=np.uint64)
     for column in columns:
@@ -400,8 +402,8 @@ def _words(values: pa.Array) -> Words:
         floats = values.fill_null(0.0).to_numpy(zero_copy_only=False) + 0.0  # turns −0.0 into 0.0
         floats[np.isnan(floats)] = np.nan  # NaNs can differ in their bits
         return np.asarray(floats.view(np.uint64))
-    whole = values.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
-    return np.asarray(whole.view(np.uint64))
+    integers = values.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
+    return np.asarray(integers.view(np.uint64))
 
 
 def _of_texts(texts: pa.Array) -> Words:
@@ -409,12 +411,12 @@ def _of_texts(texts: pa.Array) -> Words:
     ends = np.frombuffer(offsets, dtype=np.int32)[texts.offset :][: len(texts) + 1]
     starts, lengths = ends[:-1].astype(np.int64) - ends[0], np.diff(ends).astype(np.int64)
     used = content[ends[0] : ends[-1]].to_pybytes() if content else b""
-    # The word at every byte, because a text can begin at any.
+    # View a word at every byte offset, because strings are not aligned.
     words = np.ndarray(len(used) + 1, "<u8", used + bytes(_WORD), strides=(1,))
 
-    def word(rows: Ints, place: int) -> Words:
-        left = np.minimum(lengths[rows] - _WORD * place, _WORD)
-        return np.asarray(words[starts[rows] + _WORD * place] & _FIRST_BYTES[left])
+    def word(rows: Ints, index: int) -> Words:
+        left = np.minimum(lengths[rows] - _WORD * index, _WORD)
+        return np.asarray(words[starts[rows] + _WORD * index] & _FIRST_BYTES[left])
 
     return _of_runs(lengths, -(-lengths // _WORD), word)
 
@@ -422,20 +424,20 @@ def _of_texts(texts: pa.Array) -> Words:
 def _of_lists(lists: pa.Array) -> Words:
     starts = lists.offsets.to_numpy().astype(np.int64)
     elements, lengths = _hashes(lists.values), np.diff(starts)
-    return _of_runs(lengths, lengths, lambda rows, place: elements[:, starts[rows] + place])
+    return _of_runs(lengths, lengths, lambda rows, index: elements[:, starts[rows] + index])
 
 
 def _of_runs(lengths: Ints, words: Ints, word: Callable[[Ints, int], Words]) -> Words:
-    """The hashes of values of several words each; ``word`` returns the words at a place."""
+    """Hashes multi-word values. ``word`` returns the rows' words at an index."""
     hashes = _mixed(_SEEDS ^ lengths.astype(np.uint64))
-    for place in range(int(words.max(initial=0))):
-        rows = np.flatnonzero(words > place)
-        hashes[:, rows] = _mixed(hashes[:, rows] ^ word(rows, place))
+    for index in range(int(words.max(initial=0))):
+        rows = np.flatnonzero(words > index)
+        hashes[:, rows] = _mixed(hashes[:, rows] ^ word(rows, index))
     return hashes
 
 
 def _mixed(words: Words) -> Words:
-    """The finalizer of MurmurHash3, which maps no two words to one."""
+    """Applies MurmurHash3's finalizer, which is a bijection."""
     for multiplier in (0xFF51AFD7ED558CCD, 0xC4CEB9FE1A85EC53):
         words = (words ^ (words >> np.uint64(33))) * np.uint64(multiplier)
     return words ^ (words >> np.uint64(33))

@@ -1,4 +1,4 @@
-"""Remarks on the label of a join: values that conflict, and a label that no row has."""
+"""Warnings about a join's label, such as conflicting or entirely missing values."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _SAMPLE_TIMES = 30
 def label_remarks(
     label: Label, joined: Path, lake: Lake, snapshots: Mapping[str, int]
 ) -> Iterator[str]:
-    """What could mislead about the label in the result of a join."""
+    """Warns if the label in a join result is always null or has conflicting values."""
     if is_always_null(joined, label.name):
         happened = "" if label.is_id else "happen at the row's time or later, and "
         yield (
@@ -34,17 +34,17 @@ def label_remarks(
             "after the row."
         )
         return
-    with suppress(NotFound, Unavailable):  # a table outside may have changed meanwhile
+    with suppress(NotFound, Unavailable):  # an external table may have changed since
         yield from _conflict_remarks(label, lake, snapshots[label.source.table])
 
 
 def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
-    """A remark if outcomes have dates only, so that a whole day falls on the excluded end."""
+    """Warns if outcomes have only dates, so that the horizon excludes its whole last day."""
     time = label.source.available_at
     if label.horizon % DAY or label.source.has_facts:
         return
     times = np.empty(0, np.int64)
-    with suppress(NotFound, Unavailable):  # a table outside may have changed meanwhile
+    with suppress(NotFound, Unavailable):  # an external table may have changed since
         for rows in events_of(label.source, lake).pieces(snapshot, [time]):
             times = np.union1d(times, micros(rows[time].drop_null()))
             if len(times) >= _SAMPLE_TIMES:
@@ -59,7 +59,7 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
 
 
 def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
-    """A remark if only their values decide which of several events is the label."""
+    """Warns if several events tie for the label and only their values break the tie."""
     source = replace(label.source, lateness=None)  # late events are labels too
     order = (source.event_time, source.available_at, *filter(None, [source.sequence]))
     names = list(dict.fromkeys((*label.on, *order)))

@@ -30,7 +30,7 @@ from tondo.features.values.naming import did_you_mean
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """Which value of a source is the label, and how long it may take to become known (µs).
+    """Defines a label: a source's value and the horizon (µs) within which it must be known.
 
     ``column`` may be an expression over the source's columns; ``where`` selects the events that
     count. ``on`` are columns that the source and the spine have in common: an entity's key or, with
@@ -61,7 +61,7 @@ def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
     if label.source.has_facts and not label.is_id:
         raise BadInput(
             f"source {label.source.name!r} has no event_time, so no label can follow a row",
-            "Give it an event_time=, or match the label by id with --label-id COLUMN.",
+            "Set event_time= on the source, or match the label by id with --label-id COLUMN.",
         )
     if label.source.before_image:
         raise BadInput(
@@ -87,7 +87,7 @@ def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
 
 
 def with_label(plan: ServicePlan, label: Label) -> ServicePlan:
-    """Extends a plan by the columns on which the label is matched.
+    """Adds the label's match columns to a plan.
 
     Text files have no types of their own, so their columns get the types that either plan needs.
     """
@@ -116,23 +116,23 @@ def write_labelled(
 ) -> JoinReport:
     """Writes a spine with its label, as input for the join with ``plan``.
 
-    The label is null if none became known in time; with ``drop`` such rows are left out. ``out`` is
+    The label is null if none became known in time; with ``drop`` such rows are dropped. ``out`` is
     Parquet. Raises BadInput if a feature of the plan would read the label.
     """
     if label.name in {*plan.request_columns, *plan.key_columns, time_column}:
         raise BadInput(
             f"{plan.name} reads the spine's column {label.name!r}: the label would leak into it",
-            "Give the label another name.",
+            "Rename the label.",
         )
     labels = label_plan(label, inclusive=inclusive)
     with scratch_beside(out) as folder:
-        rows, labelled = folder / "rows.parquet", folder / "labelled.parquet"
+        rows, labeled = folder / "rows.parquet", folder / "labelled.parquet"
         write_tables(rows, spine_parts(spine, with_label(plan, label), time_column))
-        done = join(labels, rows, labelled, time_column=time_column, inclusive=inclusive)
+        report = join(labels, rows, labeled, time_column=time_column, inclusive=inclusive)
         if drop:
-            with pq.ParquetFile(labelled, pre_buffer=False) as file:
+            with pq.ParquetFile(labeled, pre_buffer=False) as file:
                 parts = map(file.read_row_group, range(file.num_row_groups))
                 write_tables(out, (p.filter(pc.is_valid(p.column(label.name))) for p in parts))
         else:
-            labelled.replace(out)
-    return done
+            labeled.replace(out)
+    return report

@@ -27,7 +27,7 @@ class Snapshot:
 
     ``at`` is the time of the commit and ``until`` that of the next one (None for the latest), both
     in UTC µs. ``kind`` is what the commit did: ``append``, ``replace`` or ``compact``.
-    ``digest`` is the one that it was committed with. A ``replace`` took out ``removed_rows``, and
+    ``digest`` is the one that it was committed with. A ``replace`` removed ``removed_rows``, and
     files of ``removed_bytes``, which stay on disk as long as an earlier snapshot needs them.
     ``repeated_rows`` of the added rows are dead letters that their source's table has too.
     """
@@ -48,7 +48,7 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """What a table records about removed snapshots.
+    """A table's record of its expired snapshots.
 
     ``begun`` is the time of the first snapshot. ``until`` has the end time, by id, of each kept
     snapshot whose successor was removed. ``digests`` are those of the files that the removed
@@ -62,23 +62,23 @@ class Past:
     def after(
         self, snapshots: Sequence[Snapshot], gone: Collection[int], digests: Iterable[str]
     ) -> Past:
-        """The record after the ``gone`` snapshots, which had these digests, are removed."""
-        kept = [snapshot for snapshot in snapshots if snapshot.id not in gone]
-        ends = (*(snapshot.at for snapshot in kept[1:]), None)
+        """Returns the updated record after the ``gone`` snapshots, with ``digests``, expire."""
+        retained = [snapshot for snapshot in snapshots if snapshot.id not in gone]
+        ends = (*(snapshot.at for snapshot in retained[1:]), None)
         return Past(
             begun=snapshots[0].at if self.begun is None else self.begun,
             until={
                 snapshot.id: snapshot.until
-                for snapshot, end in zip(kept, ends, strict=False)
+                for snapshot, end in zip(retained, ends, strict=False)
                 if snapshot.until not in (None, end)
             },
-            digests=self.digests | {one for one in digests if one.startswith(CONTENT)},
+            digests=self.digests | {d for d in digests if d.startswith(CONTENT)},
         )
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """The snapshots of a table that are kept, the oldest first.
+    """A table's retained snapshots, oldest first.
 
     ``begun`` is the time of the first snapshot ever made, UTC µs; None if there never was one.
     """
@@ -89,14 +89,14 @@ class History:
 
     @classmethod
     def of(cls, table: str, snapshots: Sequence[Snapshot], past: Past) -> History:
-        """Builds the history and sets until when each snapshot was the latest."""
+        """Builds the history, filling in each snapshot's ``until`` time."""
         ends = (*(snapshot.at for snapshot in snapshots[1:]), None)
-        whole = tuple(
+        entries = tuple(
             replace(snapshot, until=past.until.get(snapshot.id, end))
             for snapshot, end in zip(snapshots, ends, strict=False)
         )
-        first = whole[0].at if whole else None
-        return cls(table, whole, first if past.begun is None else past.begun)
+        first = entries[0].at if entries else None
+        return cls(table, entries, first if past.begun is None else past.begun)
 
     def as_of(self, moment: int) -> int:
         """The id of the snapshot that was the latest at a time (UTC µs); 0 if there was none yet.
@@ -109,10 +109,10 @@ class History:
             if snapshot.at <= moment and (snapshot.until is None or moment < snapshot.until):
                 return snapshot.id
         days = sorted(tag for snapshot in self.snapshots for tag in snapshot.tags)
-        kept = f"Use the end of a day from {days[0]} to {days[-1]}. " if days else ""
+        day_hint = f"Use the end of a day from {days[0]} to {days[-1]}. " if days else ""
         raise NotFound(
             f"the snapshot of {self.table} from that time was removed",
-            f"{kept}Run `tondo lake history {self.table}` to list all snapshots.",
+            f"{day_hint}Run `tondo lake history {self.table}` to list all snapshots.",
         )
 
 
@@ -123,7 +123,7 @@ MARK = "tondo.mark."
 AT, KIND = "tondo.at", "tondo.kind"
 """The summary keys for the time of a commit (UTC µs) and for what it did."""
 REMOVED = "tondo.removed"
-"""The summary key for the number of rows that a ``replace`` took out."""
+"""The summary key for the number of rows that a ``replace`` removed."""
 REPEATED = "tondo.repeated"
 """The summary key for the number of added dead letters whose rows were kept."""
 PARTITION, OFFSET = "__partition", "__offset"
@@ -133,7 +133,7 @@ DEFAULT_BUCKETS = 16
 
 @dataclass(frozen=True, slots=True)
 class TableSpec:
-    """The layout of a table: columns, hash buckets of one column (0 for none), order in files."""
+    """A table's layout: its columns, hash buckets (0 for none) and sort order."""
 
     name: str
     schema: pa.Schema
@@ -144,7 +144,7 @@ class TableSpec:
     def __post_init__(self) -> None:
         namespace, _, table = self.name.rpartition(".")
         if not (namespace and table):
-            raise BadInput(f"{self.name!r} cannot name a lake table", "Use lake.<table>.")
+            raise BadInput(f"{self.name!r} is not a valid table name", "Use lake.<table>.")
         if (self.bucket_by is None) != (self.buckets == 0):
             raise BadInput(f"{self.name}: bucket_by and buckets are only valid together", "")
         for name in (*self.sort_by, *([self.bucket_by] if self.bucket_by else [])):
@@ -155,7 +155,7 @@ class TableSpec:
                 )
 
     def checked(self, columns: Sequence[str] | None) -> list[str]:
-        """The columns to read (all, if None). Raises NotFound for one that there is not."""
+        """Returns the columns to read (all if None). Raises NotFound for an unknown column."""
         names = list(self.schema.names)
         for column in columns or ():
             if column not in names:
@@ -179,14 +179,14 @@ class TableSpec:
         if (HELD_SINCE in new.schema.names) != has_facts:
             raise Conflict(
                 f"{self.name} has rows of a source with{'out' * has_facts} event_time=",
-                "Define the source as it was, or give it a new table.",
+                "Restore the source's previous definition, or give it a new table.",
             )
         types = {column.name: column.type for column in self.schema}
         for column in new.schema:
             if types.get(column.name, column.type) != column.type:
                 raise Conflict(
                     f"{self.name} has {column.name!r} as {types[column.name]}, not {column.type}",
-                    "Give the column of the new type another name, or use another table.",
+                    "Use a new column name for the new type, or use another table.",
                 )
         return pa.schema([column for column in new.schema if column.name not in types])
 
@@ -322,15 +322,15 @@ class Lake(Protocol):
         ...
 
     def describe(self, name: str) -> TableInfo:
-        """The current state of the table. Raises NotFound with the nearest names."""
+        """Returns the table's current state. Raises NotFound, suggesting similar names."""
         ...
 
     def history(self, name: str) -> History:
-        """The snapshots of the table that are still kept."""
+        """Returns the table's retained snapshots."""
         ...
 
     def reading(self, name: str, snapshot: int) -> AbstractContextManager[None]:
-        """Keeps a snapshot from being removed meanwhile; ignores 0 and removed snapshots."""
+        """Pins a snapshot while the context is open. Ignores 0 and expired snapshots."""
         ...
 
     def tables(self) -> list[str]:
@@ -361,7 +361,7 @@ def with_table_schema(source: Source, lake: Lake) -> Source:
 
 
 def unknown_table(name: str, tables: Iterable[str]) -> NotFound:
-    """The error for a table that does not exist, with the nearest names."""
+    """Builds the error for a missing table, suggesting similar names."""
     return NotFound(f"the lake has no table {name!r}", did_you_mean(name, tables, "tables"))
 
 
@@ -379,15 +379,15 @@ def digests_of(summary: Mapping[str, str]) -> list[str]:
 
 def refuse_repeated(name: str, digests: Collection[str], digest: str) -> None:
     """Raises Conflict for data that the table already has."""
-    for one in digest.split():
-        if one in digests:
-            raise Conflict(f"{name} already has this data ({one})", "Use --again to add it again.")
+    for part in digest.split():
+        if part in digests:
+            raise Conflict(f"{name} already has this data ({part})", "Use --again to add it again.")
 
 
 def next_summary(
     before: Mapping[str, str], summary: Mapping[str, str] | None, digest: str, now: int
 ) -> dict[str, str]:
-    """The summary of a snapshot with some data, after one with the summary ``before``."""
+    """Builds a new snapshot's summary, carrying over the marks in ``before``."""
     marks = {key: value for key, value in before.items() if key.startswith(MARK)}
     at = max(now, int(before.get(AT, 0)))
     return marks | dict(summary or {}) | {AT: str(at)} | ({DIGEST: digest} if digest else {})
@@ -412,10 +412,10 @@ def matching(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
 
 
 def others(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
-    """The rows that ``matching`` leaves out, in their order."""
+    """Returns the rows that do not match all conditions, preserving their order."""
     rows = pa.array(np.arange(table.num_rows))
-    chosen = matching(table.append_column("__row", rows), where).column("__row")
-    return table.filter(pc.invert(pc.is_in(rows, chosen)))
+    matches = matching(table.append_column("__row", rows), where).column("__row")
+    return table.filter(pc.invert(pc.is_in(rows, matches)))
 
 
 def check_operators(where: Sequence[Condition]) -> None:
@@ -429,8 +429,8 @@ def check_operators(where: Sequence[Condition]) -> None:
 
 
 def expression(condition: Condition, kind: pa.DataType) -> pc.Expression:
-    """A condition on a column of a type, for Arrow."""
+    """Converts a condition on a column of type ``kind`` to an Arrow expression."""
     value = condition.value
-    several = condition.operator == "in"
-    typed = pa.array(list(value), kind) if several else pa.scalar(value, kind)
+    is_list = condition.operator == "in"
+    typed = pa.array(list(value), kind) if is_list else pa.scalar(value, kind)
     return _OPERATORS[condition.operator](pc.field(condition.column), typed)

@@ -1,4 +1,4 @@
-"""Where a lake is, and whether it was moved or copied since its catalog was written.
+"""Locates a lake, and detects whether it was moved or copied.
 
 Every command checks this first, so it takes one query and does not import Iceberg.
 """
@@ -16,11 +16,11 @@ CATALOG = "catalog.db"
 
 @dataclass(frozen=True, slots=True)
 class LakePlace:
-    """Where the parts of a lake are.
+    """The locations of a lake's tables, catalog and locks.
 
-    ``folder`` has the SQLite catalog, the locks and the tables. The tables are elsewhere with
-    ``storage``, the URL of a folder in an object storage; catalog and locks are with ``database``,
-    an SQLAlchemy URI of PostgreSQL.
+    By default, all are in ``folder``. If ``storage`` (an object storage URL) is set, the tables are
+    stored there. If ``database`` (a PostgreSQL SQLAlchemy URI) is set, it holds the catalog and
+    locks.
     """
 
     folder: Path
@@ -29,7 +29,7 @@ class LakePlace:
 
     @classmethod
     def of(cls, place: str | Path | LakePlace) -> LakePlace:
-        """A place, or the folder that has all parts."""
+        """Converts a folder path to a lake location, or returns a location unchanged."""
         return place if isinstance(place, LakePlace) else cls(Path(place).absolute())
 
     @property
@@ -38,36 +38,36 @@ class LakePlace:
         return self.storage.rstrip("/") or f"file://{self.folder}"
 
 
-def former_places(place: LakePlace) -> set[str]:
+def former_places(lake: LakePlace) -> set[str]:
     """The locations that the tables had before they were moved, from the SQLite catalog."""
-    if place.database or not (place.folder / CATALOG).exists():
+    if lake.database or not (lake.folder / CATALOG).exists():
         return set()
-    with closing(sqlite3.connect(place.folder / CATALOG, timeout=30)) as catalog:
+    with closing(sqlite3.connect(lake.folder / CATALOG, timeout=30)) as catalog:
         try:
             query = "SELECT metadata_location FROM iceberg_tables"
-            return former_of(place, [location for (location,) in catalog.execute(query)])
+            return former_of(lake, [location for (location,) in catalog.execute(query)])
         except sqlite3.OperationalError as error:
             if "no such table" in str(error):  # another process is creating it
                 return set()
             raise
 
 
-def former_of(place: LakePlace, recorded: Iterable[str]) -> set[str]:
+def former_of(lake: LakePlace, recorded: Iterable[str]) -> set[str]:
     """The former locations of tables whose recorded metadata files are not where the lake is."""
-    return {former for location in recorded if (former := former_place(place, location))}
+    return {former for location in recorded if (former := former_place(lake, location))}
 
 
-def former_place(place: LakePlace, recorded: str) -> str | None:
-    """The former location of all tables, from that of one's metadata file.
+def former_place(lake: LakePlace, recorded: str) -> str | None:
+    """Derives the lake's previous location from a table's recorded metadata path.
 
-    None if the table is not in the present one, or if both are the same folder under two names,
-    since both may be in use.
+    Returns None if the table is missing from the current location, or if both paths refer to the
+    same folder, since both may be in use.
     """
-    if recorded.startswith(f"{place.tables}/"):
+    if recorded.startswith(f"{lake.tables}/"):
         return None
     former, *table = recorded.rsplit("/", 4)[:3]
-    is_present = _exists("/".join([place.tables, *table]))
-    return former if is_present and not _same(former, place.tables) else None
+    is_present = _exists("/".join([lake.tables, *table]))
+    return former if is_present and not _same(former, lake.tables) else None
 
 
 def _exists(folder: str) -> bool:
@@ -81,8 +81,8 @@ def _exists(folder: str) -> bool:
     return bool(files.get_file_info(path).type != FileType.NotFound)
 
 
-def _same(one: str, other: str) -> bool:
+def _same(left: str, right: str) -> bool:
     try:
-        return Path(one.removeprefix("file://")).samefile(other.removeprefix("file://"))
+        return Path(left.removeprefix("file://")).samefile(right.removeprefix("file://"))
     except OSError:
         return False

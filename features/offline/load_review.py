@@ -1,4 +1,4 @@
-"""Reviews the rows of a load for what features will not count. Earlier loads are not read."""
+"""Checks a load for rows that features will ignore. Earlier loads are not read."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete
 from tondo.features.offline.lake import Condition, Lake
 
 Reader = Callable[[Sequence[str]], Iterable[pa.Table]]
-"""Reads some columns of a load, in pieces; it is called several times."""
+"""Reads the given columns of a load in batches. May be called several times."""
 _READ_ROWS = 500_000
 _SHOWN = 5
 
 
 @dataclass(frozen=True, slots=True)
 class Conflicts:
-    """How many ids have rows that differ, and the columns in which they do."""
+    """The number of ids with conflicting rows, and the columns that differ."""
 
     ids: int = 0
     columns: tuple[str, ...] = ()
@@ -38,7 +38,7 @@ class Conflicts:
 def added_rows(
     lake: Lake, table: str, before: int | None, after: int, where: Sequence[Condition] = ()
 ) -> Reader:
-    """A reader of the data files that the snapshot ``after`` has and ``before`` had not."""
+    """Returns a reader for the files added between snapshots ``before`` and ``after``."""
     iceberg: Any = lake
     old = (
         {file.path for file in iceberg.files(table, snapshot=before, where=where)} if before else ()
@@ -68,7 +68,7 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
         yield from conflict_remark(
             conflicts_in(timely, source, source.id_columns),
             source.id_columns,
-            "the first to become available counts, and of equal times the one with the smallest "
+            "the first to become available counts, and ties go to the row with the smallest "
             "values. To choose another, load the corrected rows with --replace",
         )
     yield from review_facts(read, source, views)
@@ -78,7 +78,7 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
 def key_remarks(
     read: Reader, source: Source, views: Sequence[FeatureView], where: str
 ) -> Iterator[str]:
-    """Remarks on how the text keys and ids of some rows are written."""
+    """Reports suspiciously formatted string keys and ids."""
     keys = dict.fromkeys([*source.id_columns, *(key for v in views for key in v.entity.keys)])
     if texts := [name for name in keys if source.columns.get(name) == "str"]:
         yield from key_spelling_remarks((rows.select(texts) for rows in read(texts)), where)
@@ -108,12 +108,12 @@ def tie_remarks(read: Reader, source: Source, view: FeatureView) -> Iterator[str
     compared = [name for name in source.given_columns if name in columns and name not in names]
     if source.has_facts or len(compared) < 2 or not {*names} <= source.columns.keys():
         return
-    read_too = [*dict.fromkeys([*source.id_columns, *order])]
+    extra = [*dict.fromkeys([*source.id_columns, *order])]
 
-    def counted(columns: Sequence[str]) -> Iterator[pa.Table]:
-        return (counting(rows, source) for rows in read([*dict.fromkeys([*columns, *read_too])]))
+    def read_valid(columns: Sequence[str]) -> Iterator[pa.Table]:
+        return (counting(rows, source) for rows in read([*dict.fromkeys([*columns, *extra])]))
 
-    tied = conflicts_in(counted, source, names, compared)
+    tied = conflicts_in(read_valid, source, names, compared)
     if len(tied.columns) > 1:
         yield (
             f"rows with the same {', '.join(view.entity.keys)} and {source.event_time} differ in "
@@ -136,51 +136,53 @@ def review_facts(read: Reader, source: Source, views: Sequence[FeatureView]) -> 
 
 
 def read_in_time(read: Reader, source: Source, columns: Sequence[str]) -> Iterator[pa.Table]:
-    """Some columns and the times of the rows that are well-formed and not late."""
+    """Reads ``columns`` and the time columns, skipping malformed and late rows."""
     times = (source.event_time, source.available_at)
     return (in_time(rows, source) for rows in read([*dict.fromkeys([*columns, *times])]))
 
 
-def conflict_remark(found: Conflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
-    """The remark on conflicts, if there are any. It has no values: no erasure reaches remarks."""
-    if found.ids:
-        more = ", …" if len(found.columns) > _SHOWN else ""
-        values = "1 value" if found.ids == 1 else f"{found.ids:,} values"
+def conflict_remark(result: Conflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
+    """Reports any conflicts. Omits row values, because erasure does not cover remarks."""
+    if result.ids:
+        more = ", …" if len(result.columns) > _SHOWN else ""
+        values = "1 value" if result.ids == 1 else f"{result.ids:,} values"
         yield (
-            f"rows with the same {', '.join(names)} differ in {', '.join(found.columns[:_SHOWN])}"
+            f"rows with the same {', '.join(names)} differ in {', '.join(result.columns[:_SHOWN])}"
             f"{more} (duplicates of {values} in one load). Only one whole row is used: {outcome}"
         )
 
 
 def rows_text(count: int) -> str:
-    """``1 row`` or ``1,200 rows``."""
+    """Formats a row count, such as ``1 row`` or ``1,200 rows``."""
     return f"{count:,} row{'s' * (count != 1)}"
 
 
 def conflicts_in(
     read: Reader, source: Source, names: Sequence[str], compared: Sequence[str] = ()
 ) -> Conflicts:
-    """Finds rows that agree in the columns ``names`` but not in the ``compared``, by default all.
+    """Finds rows that match in ``names`` but differ in ``compared`` (default: all others).
 
     The other columns are only read if ids repeat. Rows with a null in their id are not compared.
     """
     seen, repeated, has_repeats = NumberSet(), NumberSet(), False
     for rows in read(names):
         ids = column_digests(rows.filter(pa.array(complete(rows, names))), source, names)
-        again = ids[~_add_new(seen, ids)]
-        repeated.add(again)
-        has_repeats |= bool(len(again))
+        repeats = ids[~_add_new(seen, ids)]
+        repeated.add(repeats)
+        has_repeats |= bool(len(repeats))
     if not has_repeats:
         return Conflicts()
     others = compared or [name for name in source.given_columns if name not in names]
     seen, differing, count = NumberSet(), NumberSet(), 0
     values, columns = {name: NumberSet() for name in others}, set[str]()
     for rows in read([*names, *others]):
-        rivals = rows.filter(pa.array(repeated.has(column_digests(rows, source, names))))
-        ids = column_digests(rivals, source, names)
+        duplicates = rows.filter(pa.array(repeated.has(column_digests(rows, source, names))))
+        ids = column_digests(duplicates, source, names)
         is_repeat = ~_add_new(seen, ids)
-        for name, known in values.items():
-            differs = _add_new(known, column_digests(rivals, source, [*names, name])) & is_repeat
+        for name, digests in values.items():
+            differs = (
+                _add_new(digests, column_digests(duplicates, source, [*names, name])) & is_repeat
+            )
             if differs.any():
                 columns.add(name)
                 count += int(_add_new(differing, ids[differs]).sum())
@@ -192,10 +194,10 @@ def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numb
     return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 
-def _add_new(known: NumberSet, numbers: Numbers) -> Mask:
-    """Adds numbers to a set; true for the first occurrence of each that it did not have."""
+def _add_new(seen: NumberSet, numbers: Numbers) -> Mask:
+    """Adds numbers to a set, and returns a mask of each new number's first occurrence."""
     is_new = np.zeros(len(numbers), dtype=bool)
     is_new[np.unique(numbers, return_index=True)[1]] = True
-    is_new &= ~known.has(numbers)
-    known.add(numbers[is_new])
+    is_new &= ~seen.has(numbers)
+    seen.add(numbers[is_new])
     return is_new

@@ -1,4 +1,4 @@
-"""What a table remembers of the files that it has loaded, and which files a load skips."""
+"""Tracks the files loaded into a table, and decides which files a load skips."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tondo.features.reading.format import Format
 _SUPERSEDED = f"{MARK}superseded"
 """The summary key for the files that a table had before all its rows were replaced."""
 _PREFIX = slice(len(CONTENT), len(CONTENT) + 16)
-"""The part of a digest that is kept under that key, which every later snapshot repeats."""
+"""The part of a digest stored under ``_SUPERSEDED``. Every later snapshot repeats it."""
 _FORMATS = f"{MARK}formats"
 """The summary key for digests of the reading options that the stored rows were loaded with."""
 _UNFILLED = f"{MARK}unfilled"
@@ -41,22 +41,22 @@ def files_to_skip(
     *,
     has_folder: bool,
 ) -> Skipped:
-    """Which files the table has loaded, going by their digests. A repeated load skips them all.
+    """Finds the files that the table has already loaded, by digest.
 
     Facts can go back to an earlier state: if all files are from before the latest load, none is
     skipped. In a folder or next to a newer file, old files must not undo later changes.
     """
     copies = Counter(file_contents)
     digests = set(copies)
-    known = file_digests(table.digests) & digests
-    if not known:
+    loaded = file_digests(table.digests) & digests
+    if not loaded:
         return Skipped()
     snapshots = lake.history(source.table).snapshots
     loads = [(s.kind, files) for s in snapshots if (files := file_digests(s.digest.split()))]
     latest = loads[-1][1] if loads else frozenset()
-    if source.has_facts and known == digests and not (has_folder or latest & digests):
+    if source.has_facts and loaded == digests and not (has_folder or latest & digests):
         return Skipped(remarks=(_GOING_BACK,))
-    intact, seen = set(known), set[str]()
+    intact, seen = set(loaded), set[str]()
     for kind, files in loads:
         # A correction that is among the files themselves is meant to override the older ones.
         if (source.has_facts or kind == "replace") and (files - digests or files & seen):
@@ -64,9 +64,9 @@ def files_to_skip(
         intact |= files
         seen |= files
     if source.has_facts:  # a new file may repeat an old one, because its values have returned
-        intact -= {digest for digest in known - latest if copies[digest] > 1}
-    is_intact = known <= intact & current_digests(table)
-    return Skipped(known, tuple(_remarks(table, source, format, is_intact=is_intact)))
+        intact -= {digest for digest in loaded - latest if copies[digest] > 1}
+    is_intact = loaded <= intact & current_digests(table)
+    return Skipped(loaded, tuple(_remarks(table, source, format, is_intact=is_intact)))
 
 
 def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: bool) -> Iterator[str]:
@@ -99,8 +99,8 @@ def marks_after(table: TableInfo, source: Source, format: Format) -> dict[str, s
 def marks_of_only(
     table: TableInfo, source: Source, digests: Iterable[str], format: Format
 ) -> dict[str, str]:
-    """The summary entries for a load after which a table has only the files with these digests."""
-    others = sorted(one[_PREFIX] for one in file_digests(table.digests) - {*digests})
+    """Returns the summary entries for a load that replaces all of a table's rows."""
+    others = sorted(d[_PREFIX] for d in file_digests(table.digests) - {*digests})
     marks = {_SUPERSEDED: " ".join(others) or "-", _FORMATS: _format_digest(format)}
     if source.keep is not None or EXPIRED in table.summary:
         marks[EXPIRED] = ""
@@ -108,7 +108,7 @@ def marks_of_only(
 
 
 def undeclared_columns(table: TableInfo, source: Source) -> list[str]:
-    """The columns of a table that are null in all rows that a source loads."""
+    """Returns the table's columns that the source does not declare."""
     return [n for n in table.schema.names if n not in (*source.columns, PARTITION, OFFSET)]
 
 
@@ -127,11 +127,11 @@ def _format_digest(format: Format) -> str:
 
 
 def file_digests(digests: Iterable[str]) -> frozenset[str]:
-    """The digests of files among those that a table has recorded."""
-    return frozenset(one.partition("@")[0] for one in digests if one.startswith(CONTENT))
+    """Extracts the file digests from a table's recorded digests."""
+    return frozenset(d.partition("@")[0] for d in digests if d.startswith(CONTENT))
 
 
 def current_digests(table: TableInfo) -> frozenset[str]:
     """The digests of the files that were loaded since all rows were last replaced."""
     superseded = set(table.summary.get(_SUPERSEDED, "").split())
-    return frozenset(one for one in file_digests(table.digests) if one[_PREFIX] not in superseded)
+    return frozenset(d for d in file_digests(table.digests) if d[_PREFIX] not in superseded)

@@ -54,7 +54,7 @@ class _Table:
         latest = self.latest()
         return self.spec.schema.empty_table() if latest is None else self.snapshots[latest]
 
-    def conformed(self, data: ArrowRows) -> list[pa.Table]:
+    def conform(self, data: ArrowRows) -> list[pa.Table]:
         tables = [data] if isinstance(data, pa.Table) else data
         return [self.spec.conform(table) for table in tables]
 
@@ -107,7 +107,7 @@ class MemoryLake:
     ) -> int:
         """Adds rows as one snapshot and returns its id; raises Conflict for a known digest."""
         table = self._table(name)
-        rows = table.conformed(data)
+        rows = table.conform(data)
         with self._lock:
             return self._commit(table, [table.rows(), *rows], digest, summary or {})
 
@@ -148,8 +148,8 @@ class MemoryLake:
         with self._lock:
             erased = 0
             for snapshot, rows in table.snapshots.items():
-                kept = rows.filter(pc.invert(matches(rows.select(names))))
-                erased, table.snapshots[snapshot] = rows.num_rows - kept.num_rows, kept
+                rest = rows.filter(pc.invert(matches(rows.select(names))))
+                erased, table.snapshots[snapshot] = rows.num_rows - rest.num_rows, rest
             return Erased(erased, len(table.snapshots), len(table.snapshots) if erased else 0)
 
     def describe(self, name: str) -> TableInfo:
@@ -160,11 +160,11 @@ class MemoryLake:
         return TableInfo(table.spec, table.rows().num_rows, latest, table.digests(), summary)
 
     def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
-        """The summary of a snapshot, or else of the latest."""
+        """Returns a snapshot's summary, falling back to the latest snapshot."""
         return self._table(name).summaries.get(snapshot or 0) or self.describe(name).summary
 
     def history(self, name: str) -> History:
-        """The snapshots of the table that are still kept."""
+        """Returns the table's retained snapshots."""
         return self._table(name).history()
 
     def versions(self) -> dict[str, str]:
@@ -182,7 +182,7 @@ class MemoryLake:
 
     @contextmanager
     def reading(self, name: str, snapshot: int) -> Iterator[None]:
-        """Keeps a snapshot from being removed meanwhile."""
+        """Prevents a snapshot from expiring while the context is open."""
         with self._lock:
             self._readers[snapshot] += 1
         try:
@@ -200,9 +200,9 @@ class MemoryLake:
         digest: str = "",
         summary: Mapping[str, str] | None = None,
     ) -> Replaced:
-        """Removes rows and adds others, in one snapshot."""
+        """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
         table = self._table(name)
-        rows = table.conformed(data)
+        rows = table.conform(data)
         with self._lock:
             rest = others(table.rows(), where)
             removed = table.rows().num_rows - rest.num_rows
@@ -228,15 +228,15 @@ class MemoryLake:
         """Sets tags and removes snapshots that are not being read."""
         table = self._table(name)
         with self._lock:
-            kept = {tag: id for tag, id in table.tags.items() if tag not in verdict.untag}
-            table.tags = kept | {t: id for t, id in verdict.tags.items() if id in table.snapshots}
-            gone = {id for id in verdict.gone if id in table.snapshots and not self._readers[id]}
-            if gone:
-                digests = [digest for id in gone for digest in digests_of(table.summaries[id])]
-                table.past = table.past.after(table.history().snapshots, gone, digests)
-            for snapshot in gone:
+            tags = {tag: id for tag, id in table.tags.items() if tag not in verdict.untag}
+            table.tags = tags | {t: id for t, id in verdict.tags.items() if id in table.snapshots}
+            expired = {id for id in verdict.gone if id in table.snapshots and not self._readers[id]}
+            if expired:
+                digests = [digest for id in expired for digest in digests_of(table.summaries[id])]
+                table.past = table.past.after(table.history().snapshots, expired, digests)
+            for snapshot in expired:
                 del table.snapshots[snapshot], table.summaries[snapshot]
-            return Freed(len(gone))
+            return Freed(len(expired))
 
     def tables(self) -> list[str]:
         """The names of all tables, sorted."""

@@ -1,4 +1,4 @@
-"""How many rows of a table have no value in a column."""
+"""Per-column null counts for a table."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pyarrow as pa
 
 @dataclass(slots=True)
 class NullCounts:
-    """The number of rows, and by column how many of them are null.
+    """A table's row count and per-column null counts.
 
     ``empty`` counts those in files that have no value at all in the column, and ``absent`` those in
     files that were written without it. Each count includes the next.

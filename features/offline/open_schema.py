@@ -1,7 +1,7 @@
-"""Determines the columns of a source without a schema, from its table and its files.
+"""Infers the columns of a source without a schema from its table and files.
 
-A column that no feature reads never keeps a file out. If its values fit no type, or not that of the
-table, the column is left out, and the report says why.
+A column that no feature reads never causes a file to be rejected. If its values fit no type, or not
+the table's type, the column is skipped and the report says why.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _SURE = frozenset(
 
 @dataclass(slots=True)
 class _Columns:
-    """The types found so far, the columns that may become floats, and those that are left out."""
+    """The types inferred so far, the columns that may widen to float, and the skipped columns."""
 
     needed: Needed
     format: Format
@@ -45,7 +45,7 @@ class _Columns:
     def add(self, column: pa.Field, *, is_new: bool) -> None:
         """Adds a column of a file, under the name that the definitions or the table use."""
         name = self.names.get(plain(column.name), column.name)
-        dtype, why = self._type_of(name, column.type)
+        dtype, reason = self._type_of(name, column.type)
         if name in self.types:
             if is_new and (self.types[name], dtype) == ("int", "float"):
                 self.widening.add(name)
@@ -54,7 +54,7 @@ class _Columns:
             self.names.setdefault(plain(name), name)
             self.left_out.pop(name, None)
         elif not is_index(name):
-            self.left_out[name] = why
+            self.left_out[name] = reason
 
     def _type_of(self, name: str, arrow: pa.DataType) -> tuple[DType | None, str]:
         """The type for a column, or None and the reason."""
@@ -63,11 +63,11 @@ class _Columns:
         if name.startswith("__"):
             return None, "names that begin with __ are reserved"
         if is_local(arrow) and self.format.zone is None and name not in self.needed:
-            return None, "its times have no zone, which --times can name"
+            return None, "its times have no zone (set one with --times)"
         return natural_type(arrow)
 
     def leave_out(self, error: BadColumn) -> None:
-        """Changes a column to float, or leaves it out. Raises the error if a feature needs it."""
+        """Widens a column to float or skips it. Raises the error if a feature needs it."""
         name = error.column
         if name in self.widening:
             self.types[name] = "float"
@@ -82,7 +82,7 @@ class _Columns:
 def with_open_schema(
     lake: Lake, source: Source, files: Sequence[DataFile], format: Format, needed: Needed
 ) -> tuple[Source, Mapping[str, str]]:
-    """Returns the source with the columns of its table and the files, and those left out.
+    """Returns the source with its inferred schema, and the reason for each skipped column.
 
     Raises BadInput if a column that a feature needs does not fit, DefinitionError if there is
     neither a table nor a file with types.
@@ -95,9 +95,9 @@ def with_open_schema(
     for file in files:
         reader = open_file(file, format, columns.types)
         if reader.schema is not None:
-            twice = doubled(reader.names)
-            columns.left_out.update(dict.fromkeys(twice, "the file has it twice"))
-            fields = [reader.schema.field(name) for name in reader.names if name not in twice]
+            repeated = doubled(reader.names)
+            columns.left_out.update(dict.fromkeys(repeated, "it appears twice in the file"))
+            fields = [reader.schema.field(name) for name in reader.names if name not in repeated]
             for column in (*fields, *(pa.field(name, pa.string()) for name in file.folders)):
                 columns.add(column, is_new=column.name not in stored)
     if not columns.types:
@@ -107,9 +107,9 @@ def with_open_schema(
         )
     for name in needed:
         if name in columns.left_out:
-            why = columns.left_out[name]
+            reason = columns.left_out[name]
             raise BadInput(
-                f"{files[0].name}: features of {source.name} need {name!r}, but {why}",
+                f"{files[0].name}: features of {source.name} need {name!r}, but {reason}",
                 "Correct the column in the file.",
             )
     for file in files:
@@ -118,25 +118,25 @@ def with_open_schema(
 
 
 def _leave_out_misfits(columns: _Columns, file: DataFile) -> None:
-    """Reads the columns whose values may not fit, and leaves out those that do not.
+    """Test-reads columns whose conversion may fail, and skips those that do.
 
     Columns that features need are checked later, when all rows are read.
     """
     rows = TypedRows.of(file, columns.types, columns.format)
-    unsure = [n for n in rows.names if n in columns.widening or n not in columns.needed]
+    unchecked = [n for n in rows.names if n in columns.widening or n not in columns.needed]
     if (schema := rows.reader.schema) is not None:
-        kinds = {name: schema.field(rows.names[name]).type for name in unsure}
-        unsure = [
+        kinds = {name: schema.field(rows.names[name]).type for name in unchecked}
+        unchecked = [
             name
             for name, kind in kinds.items()
             if kind == pa.uint64() or (kind_of(kind), rows.schema[name]) not in _SURE
         ]
-    while unsure:
-        types = {name: columns.types[name] for name in unsure}
+    while unchecked:
+        types = {name: columns.types[name] for name in unchecked}
         try:
             for _ in TypedRows.of(file, types, columns.format).tables():
                 pass
             return
         except BadColumn as error:
             columns.leave_out(error)
-            unsure.remove(error.column)
+            unchecked.remove(error.column)

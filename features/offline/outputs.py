@@ -1,4 +1,4 @@
-"""Writes result files: complete or not at all, in the format that their suffix names."""
+"""Writes result files atomically, choosing the format by file extension."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def check_output(path: Path, schema: pa.Schema | None = None) -> None:
             f"Use {' or '.join(SUFFIXES)}.",
         )
     if path.is_dir():
-        raise BadInput(f"{path} is a folder", f"Name a file, such as {path / 'features.parquet'}.")
+        raise BadInput(f"{path} is a folder", f"Pass a file, such as {path / 'features.parquet'}.")
     if not path.absolute().parent.is_dir():
-        raise BadInput(f"there is no folder {path.absolute().parent}", "Create it first.")
+        raise BadInput(f"folder not found: {path.absolute().parent}", "Create it first.")
     if schema is not None and path.suffix.lower() == ".csv":
         for field in schema:
             if pa.types.is_nested(field.type):
@@ -44,17 +44,17 @@ def check_output(path: Path, schema: pa.Schema | None = None) -> None:
 
 
 def check_writable(path: Path) -> None:
-    """Raises the OSError that writing the file would, with its path instead of a temporary one."""
+    """Raises the OSError that a write would raise, naming the real path, not a temporary one."""
     folder = path.absolute().parent
     if path.is_dir():
-        code, place = errno.EISDIR, path
+        code, bad_path = errno.EISDIR, path
     elif not folder.is_dir():
-        code, place = errno.ENOTDIR if folder.exists() else errno.ENOENT, folder
+        code, bad_path = errno.ENOTDIR if folder.exists() else errno.ENOENT, folder
     elif not os.access(folder, os.W_OK):
-        code, place = errno.EACCES, folder
+        code, bad_path = errno.EACCES, folder
     else:
         return
-    raise OSError(code, os.strerror(code), str(place))
+    raise OSError(code, os.strerror(code), str(bad_path))
 
 
 def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
@@ -96,14 +96,14 @@ def _check_parquet(schema: pa.Schema) -> None:
 
 def _for_csv(table: pa.Table) -> pa.Table:
     """The table with UUIDs and durations as text. Raises BadInput for what CSV cannot hold."""
-    for place, field in enumerate(table.schema):
-        is_length = pa.types.is_interval(field.type) or pa.types.is_duration(field.type)
-        if pa.types.is_primitive(field.type) and not is_length:
+    for index, field in enumerate(table.schema):
+        is_duration = pa.types.is_interval(field.type) or pa.types.is_duration(field.type)
+        if pa.types.is_primitive(field.type) and not is_duration:
             continue
         if pa.types.is_nested(field.type) or field.type == pa.string():
-            continue  # check_output refuses what is nested
+            continue  # check_output rejects nested types
         try:
-            table = table.set_column(place, field.name, _as_csv(table.column(place)))
+            table = table.set_column(index, field.name, _as_csv(table.column(index)))
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
             what = f"CSV cannot hold the values of {field.name!r}, whose type is {field.type}"
             raise BadInput(what, "Use .parquet.") from None
@@ -147,30 +147,30 @@ def scratch_beside(out: Path) -> Iterator[Path]:
         try:
             yield Path(folder)
         except OSError as error:
-            why = error.strerror or error
+            reason = error.strerror or error
             raise Unavailable(
-                f"the scratch space in {parent} failed: {why}; nothing was written",
+                f"the scratch space in {parent} failed: {reason}; nothing was written",
                 "Check the free disk space: a join needs about the size of its spine and its "
                 "result.",
             ) from error
 
 
 @contextmanager
-def scratch_in(place: Path | str | None) -> Iterator[str]:
-    """A new folder in another one, or at an address on an object storage; removed at the end."""
-    if place is None or is_local(str(place)):
-        if place is not None:
-            Path(place).mkdir(parents=True, exist_ok=True)
-        with TemporaryDirectory(prefix="tondo-", dir=place) as folder:
+def scratch_in(parent: Path | str | None) -> Iterator[str]:
+    """Creates a temporary folder under a local path or an object storage URL."""
+    if parent is None or is_local(str(parent)):
+        if parent is not None:
+            Path(parent).mkdir(parents=True, exist_ok=True)
+        with TemporaryDirectory(prefix="tondo-", dir=parent) as folder:
             yield folder
     else:
-        with scratch_at(str(place)) as address:
+        with scratch_at(str(parent)) as address:
             yield address
 
 
 @contextmanager
 def scratch_at(address: str) -> Iterator[str]:
-    """A new folder on an object storage, below an address, which is removed at the end."""
+    """Creates a temporary folder under an object storage URL, and removes it on exit."""
     name = f"{address}/{uuid.uuid4().hex}"
     try:
         yield name
@@ -180,8 +180,8 @@ def scratch_at(address: str) -> Iterator[str]:
 
 def _parquet_writer(path: Path, schema: pa.Schema) -> Any:
     # Numbers rarely repeat enough for a dictionary to be worth its cost.
-    texts = [field.name for field in schema if not pa.types.is_primitive(field.type)]
-    return pq.ParquetWriter(path, schema, compression="zstd", use_dictionary=texts)
+    columns = [field.name for field in schema if not pa.types.is_primitive(field.type)]
+    return pq.ParquetWriter(path, schema, compression="zstd", use_dictionary=columns)
 
 
 _WRITERS: Mapping[str, Callable[[Path, pa.Schema], Any]] = {

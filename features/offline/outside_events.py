@@ -1,7 +1,7 @@
-"""Copies events that a join needs and that no file of the lake has into its scratch space, once.
+"""Copies external tables and joined events into a join's scratch space.
 
-These are tables outside, and joined rows. Only the columns and the range of time that are needed
-are read. So a join sees one state of a table, even of a database that changes meanwhile.
+Only the required columns and time range are read, and only once. A join therefore sees a consistent
+state of each table, even if a database changes while it runs.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ from tondo.features.system.lake_files import file_system
 from tondo.features.values.windows import hop_of, window_start
 
 Span: TypeAlias = tuple[int, int]
-"""The first and the last of some times, UTC µs."""
+"""The earliest and latest time, in UTC µs."""
 _FILE_ROWS = 500_000
-"""About the rows of one file, which one task of a join loads."""
+"""The approximate number of rows per file. A join task loads a whole file."""
 
 
 @dataclass(frozen=True, slots=True)
 class OutsideCopy:
-    """What to copy of a table outside, and the folder for it."""
+    """The rows and columns to copy from an external table, and the target folder."""
 
     source: Source
     snapshot: int
@@ -55,7 +55,7 @@ def copy_outside(
     run: Runner,
     scratch: Callable[[], Place],
 ) -> dict[str, EventFiles]:
-    """These events, by source, in files in a folder that ``scratch`` makes."""
+    """Copies external and joined events to ``scratch()``. Returns the files by source."""
     work, joined = list[OutsideCopy](), list[OutsideCopy]()
     sources = {view.view.source.name: view.view.source for view in plan.views}
     for name, source in sources.items():
@@ -65,8 +65,8 @@ def copy_outside(
         if is_joined or source.at is not None:
             span = span_of(spine, plan, time_column, plan.lag)
             where = tuple(conditions_for(views, span, inclusive))
-            place, snapshot = f"{scratch()}/{name}", snapshots[source.table]
-            copy = OutsideCopy(source, snapshot, columns, where, place)
+            folder, snapshot = f"{scratch()}/{name}", snapshots[source.table]
+            copy = OutsideCopy(source, snapshot, columns, where, folder)
             (joined if is_joined else work).append(copy)
     copies = run("read tables outside", write_copy, work) if work else []
     for copy in joined:  # here, because only this process has the lake
@@ -76,14 +76,14 @@ def copy_outside(
 
 
 def write_copy(work: OutsideCopy) -> EventFiles:
-    """Writes what to copy as Parquet files."""
+    """Copies the selected part of an external table to Parquet files."""
     pieces = open_outside(work.source).pieces(work.snapshot, work.columns, work.where)
     return write_files(pieces, work.folder)
 
 
-def write_files(pieces: Iterable[pa.Table], place: str) -> EventFiles:
+def write_files(pieces: Iterable[pa.Table], location: str) -> EventFiles:
     """Writes rows as Parquet files into a folder; memory holds a piece at a time."""
-    storage, folder = file_system(place)
+    storage, folder = file_system(location)
     storage.create_dir(folder)
     files, writer = list[EventFile](), None
     try:
@@ -97,9 +97,9 @@ def write_files(pieces: Iterable[pa.Table], place: str) -> EventFiles:
                     rows.schema,
                     compression="lz4",
                     filesystem=storage,
-                    use_dictionary=False,  # which takes longer than it saves for a single reading
+                    use_dictionary=False,  # not worth it for a file that is read once
                 )
-                files.append(EventFile(f"{place}/{name}", 0))
+                files.append(EventFile(f"{location}/{name}", 0))
             writer.write_table(rows)
             files[-1] = EventFile(files[-1].path, files[-1].rows + rows.num_rows)
     finally:
@@ -111,7 +111,7 @@ def write_files(pieces: Iterable[pa.Table], place: str) -> EventFiles:
 def span_of(
     spine: pa.Table | str | Path, plan: ServicePlan, time_column: str, lag: int = 0
 ) -> Span | None:
-    """The span of a spine's query times, ``lag`` µs earlier; None if it has none."""
+    """Returns the range of a spine's query times minus ``lag`` µs, or None if it has none."""
     first, last = [], []
     for part in spine_parts(spine, plan, time_column):
         ends = pc.min_max(spine_column(part, time_column, "time").cast(pa.int64())).as_py()
@@ -124,7 +124,7 @@ def span_of(
 def conditions_for(
     views: Iterable[ViewPlan], span: Span | None, inclusive: bool
 ) -> list[Condition]:
-    """Conditions that hold for every event which counts in some views of one source.
+    """Returns scan conditions that select every event needed by one source's views.
 
     Rows that share an event id all have to be read up to the last query time, because the first of
     them decides whether the others count.

@@ -1,4 +1,4 @@
-"""Checks what replacing a range of a table removes without putting anything in its place."""
+"""Checks whether replacing a time range would lose data."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SHOWN = 5
 
 
 def rows_by_day(times: Iterable[pa.ChunkedArray]) -> Counter[int]:
-    """How many of the times are on each UTC day, counted from 1970; nulls are left out."""
+    """Counts the non-null times per UTC day, keyed by days since 1970."""
     days = Counter[int]()
     for column in times:
         numbers, counts = np.unique(micros(column.drop_null()) // DAY, return_counts=True)
@@ -38,22 +38,22 @@ def refuse_emptying(
 ) -> None:
     """Raises BadInput if a day would lose all its rows because the new ones were rejected.
 
-    ``rejected`` are the event times of those rows. One without a time may be of any day.
+    ``rejected`` are the event times of those rows. A null time could belong to any day.
     """
     times = list(rejected)
     emptied = old.keys() - new.keys()
     if not any(column.null_count for column in times):
         emptied &= rows_by_day(times).keys()
     if emptied:
-        why = "; ".join(f"{reason} ({count:,})" for reason, count in reasons.items())
+        cause = "; ".join(f"{reason} ({count:,})" for reason, count in reasons.items())
         raise BadInput(
-            f"replacing would leave {_days(emptied)} empty, because new rows are rejected: {why}",
+            f"replacing would leave {_days(emptied)} empty, because new rows are rejected: {cause}",
             "Nothing was changed. Correct the rows, and replace the range again.",
         )
 
 
 def value_counts(rows: pa.Table, columns: Sequence[str]) -> dict[str, int]:
-    """How many rows have a value in each of the columns."""
+    """Counts the non-null values in each column."""
     present = (name for name in columns if name in rows.column_names)
     return {name: rows.num_rows - rows[name].null_count for name in present}
 
@@ -61,9 +61,10 @@ def value_counts(rows: pa.Table, columns: Sequence[str]) -> dict[str, int]:
 def refuse_erasing(
     source: Source, old: Counter[str], new: Counter[str], readers: Mapping[str, str]
 ) -> None:
-    """Raises BadInput if the new rows have no values in place of those that other sources read.
+    """Raises BadInput if the replacement would empty a column that other sources read.
 
-    ``old`` and ``new`` count the values by column; ``readers`` has those that the files lack.
+    ``old`` and ``new`` are value counts by column. ``readers`` maps the columns missing from the
+    files to their consumers.
     """
     erased = [name for name in +old if not new[name] and name in readers]
     if not erased:
@@ -81,7 +82,7 @@ def refuse_erasing(
 def erased_values(
     table: str, old: Counter[str], new: Counter[str], lacking: Sequence[str]
 ) -> Iterator[str]:
-    """Remarks on columns that lose values because files are ``lacking`` them, or lose all."""
+    """Reports columns that lose all values, or lose some because files lack the column."""
     for name in (name for name in old - new if name in lacking or not new[name]):
         yield (
             f"{table} now has fewer values in {name!r}, which new rows lack: {new[name]:,} instead "
@@ -94,17 +95,17 @@ def refuse_reviving(
     source: Source,
     where: Sequence[Condition],
     span: tuple[int, int],
-    is_elsewhere: Callable[[pa.Table], Mask],
+    has_outside_id: Callable[[pa.Table], Mask],
     new: Sequence[pa.Table],
 ) -> None:
     """Raises BadInput if a duplicate outside the range would count in place of a removed row.
 
-    ``where`` selects the range ``span``. ``is_elsewhere`` tests for ids that are also stored
+    ``where`` selects the range ``span``. ``has_outside_id`` tests for ids that are also stored
     outside it, and ``new`` are the new rows with such ids.
     """
     columns, snapshot = [*dict.fromkeys(source.deciding_columns(()))], table.latest()
 
-    def typed(rows: pa.Table) -> pa.Table:
+    def with_types(rows: pa.Table) -> pa.Table:
         return pa.table(typed_columns(rows, source, columns))
 
     def ids(rows: pa.Table) -> Numbers:
@@ -117,18 +118,18 @@ def refuse_reviving(
         return rows.filter(pa.array((times < span[0]) | (times >= span[1])))
 
     pieces = (rows for rows in table.pieces(snapshot, columns, where) if rows.num_rows)
-    removed = [typed(rows.filter(pa.array(is_elsewhere(rows)))) for rows in pieces]
+    removed = [with_types(rows.filter(pa.array(has_outside_id(rows)))) for rows in pieces]
     if not any(rows.num_rows for rows in removed):
         return
     shared = ids(pa.concat_tables(removed))
-    kept = [
-        typed(outside(rows.filter(pa.array(np.isin(ids(rows), shared)))))
+    remaining = [
+        with_types(outside(rows.filter(pa.array(np.isin(ids(rows), shared)))))
         for rows in table.pieces(snapshot, columns)
         if rows.num_rows
     ]
     before, after = (
-        outside(counting(pa.concat_tables([*kept, *inside]), source))
-        for inside in (removed, [typed(rows) for rows in new])
+        outside(counting(pa.concat_tables([*remaining, *inside]), source))
+        for inside in (removed, [with_types(rows) for rows in new])
     )
     revived = after.filter(pa.array(~np.isin(ids(after), ids(before))))
     if revived.num_rows:
@@ -155,12 +156,12 @@ def losses(table: str, old: Counter[int], new: Counter[int]) -> Iterator[str]:
 
 def _days(days: Iterable[int]) -> str:
     ordered = sorted(days)
-    shown = ", ".join(str(date(1970, 1, 1) + timedelta(day)) for day in ordered[:_SHOWN])
-    return f"{shown} and {len(ordered) - _SHOWN:,} more days" if len(ordered) > _SHOWN else shown
+    text = ", ".join(str(date(1970, 1, 1) + timedelta(day)) for day in ordered[:_SHOWN])
+    return f"{text} and {len(ordered) - _SHOWN:,} more days" if len(ordered) > _SHOWN else text
 
 
 def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[str]:
-    """A remark if the range is a UTC day, and that is not the day in the zone of the rows."""
+    """Warns if the range is a UTC day that differs from the local day in ``zone``."""
     first, end = span
     if zone is None or first % DAY or end - first != DAY:
         return

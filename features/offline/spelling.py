@@ -1,4 +1,4 @@
-"""Finds the value of which a text is probably a misspelling."""
+"""Finds the value that a misspelled string probably refers to."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _LEAST_SIMILARITY = 0.85
 
 
 def similar_value(op: str, text: str, values: pa.Array) -> str | None:
-    """One of the distinct values that would match but for case, separators or a typing error."""
+    """Returns a value that matches ``text`` except for case, separators or a typo, or None."""
     normalized, word = _normalize(values), _normalize(pa.array([text]))[0].as_py()
     if not word:
         return None
@@ -30,9 +30,9 @@ def similar_value(op: str, text: str, values: pa.Array) -> str | None:
         return str(values[index].as_py())
     if len(values) > _MOST_CATEGORIES:
         return None
-    for value, whole in zip(values.to_pylist(), normalized.to_pylist(), strict=True):
+    for value, candidate in zip(values.to_pylist(), normalized.to_pylist(), strict=True):
         words = [] if op == "eq" else re.findall(r"[^\W_]+", value.lower()[:200])
-        if any(_is_misspelling(word, part) for part in (whole, *words)):
+        if any(_is_misspelling(word, part) for part in (candidate, *words)):
             return str(value)
     return None
 
@@ -41,7 +41,7 @@ def _is_misspelling(text: str, word: str) -> bool:
     if text == word or abs(len(text) - len(word)) > max(2, len(text) // 3):
         return False
     if re.sub(r"\D", "", text) != re.sub(r"\D", "", word):
-        return False  # codes with other digits are other codes
+        return False  # different digits mean a different code, not a typo
     has_same_letters = sorted(text) == sorted(word) or _consonants(text) == _consonants(word)
     if has_same_letters and min(len(text), len(word)) >= 4 and text[0] == word[0]:
         return True

@@ -21,11 +21,11 @@ from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
 PART_ROWS = 262_144
-"""The rows of a part, which one task finishes and which is one row group in Parquet output."""
+"""The rows per spine part. Each part is one task and one Parquet row group."""
 EVENT_TIME = "event_time"
 """The default time column of a spine."""
 _CONVERTED = frozenset({("int", "float"), ("float", "int"), ("int", "bool"), ("float", "bool")})
-"""Kinds of numbers and the types that they are converted to, if that changes no value.
+"""The numeric conversions (from, to) that are applied when they are lossless.
 
 pandas stores integers as floats when one is missing, and people write 40 for 40.0. Text and numbers
 are never converted to each other: a key such as 007 would silently match nothing.
@@ -39,7 +39,7 @@ def spine_types(plan: ServicePlan, time_column: str) -> dict[str, DType]:
         raise BadInput(
             f"{time_column!r} cannot be the time column: the features need it as "
             f"{types[time_column]}",
-            "Name another column with --time.",
+            "Choose a different column with --time.",
         )
     return types
 
@@ -81,7 +81,7 @@ def _has_rows(rows: WholeFiles) -> bool:
 def _with_types(
     tables: Iterable[pa.Table], types: Mapping[str, DType], file: str
 ) -> Iterator[pa.Table]:
-    """The tables with the declared types in columns that have another kind of number."""
+    """Casts numeric columns to their declared types."""
     first_row = 1
     for table in tables:
         typed = table
@@ -101,18 +101,18 @@ def _with_types(
 
 
 def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
-    """Raises BadInput for a float that is so large that it may be another integer, rounded."""
+    """Raises BadInput for a float that is too large to represent an integer exactly."""
     if pa.types.is_floating(values.type):
         limit = 2.0 ** {16: 11, 32: 24, 64: 53}[values.type.bit_width]
         numbers = values.cast(pa.float64())
         if (row := pc.index(pc.greater_equal(pc.abs(numbers), limit), True).as_py()) >= 0:
-            why = f"is not an exact integer in a float of {values.type.bit_width} bits"
+            reason = f"is not an exact integer in a float of {values.type.bit_width} bits"
             hint = "Read the column as integers from the start, in pandas with dtype='Int64'."
-            raise column.bad_value(row, numbers[row].as_py(), why, hint)
+            raise column.bad_value(row, numbers[row].as_py(), reason, hint)
 
 
 def _repartitioned(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
-    """The same rows in parts of equal size; one empty part if there are none."""
+    """Yields the rows in equal-sized parts, or one empty part if there are no rows."""
     rest: pa.Table | None = None
     emitted = False
     for table in tables:

@@ -1,4 +1,4 @@
-"""Remarks on the splits of a training set that are empty, overlap, or leave out rows."""
+"""Warnings about training set splits that are empty, overlap or omit rows."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tondo.features.offline.training_set import TrainingSet
 
 
 def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]:
-    """Says where the splits do not divide the set's rows among them."""
+    """Reports empty splits, overlapping splits and rows that are in no split."""
     splits, time_column = training_set.splits, training_set.time_column
     if not (splits and training_set.rows):
         return
@@ -37,12 +37,12 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
         if count:
             yield f"The splits {first!r} and {second!r} have {rows_text(count)} in common."
     if unassigned:
-        remark = f"The splits leave out {unassigned:,} of {rows_text(training_set.rows)}."
+        remark = f"The splits omit {unassigned:,} of {rows_text(training_set.rows)}."
         if 0 < (parts := sum(split.end - split.first for split in by_entity)) < PARTS:
             remark += f" Shares are percentages, and these add up to {parts / PARTS:.1%}."
         yield remark
     if partial := [view.key_columns for view in plan.views if set(view.key_columns) < set(keys)]:
         yield (
-            f"The shares divide combinations of {', '.join(keys)}, so the same "
+            f"Rows are split by the combination of {', '.join(keys)}, so the same "
             f"{', '.join(partial[0])} can be in several splits."
         )

@@ -15,7 +15,7 @@ from tondo.features.errors import BadInput
 from tondo.features.offline.buckets import bucket_of
 
 PARTS = 1_000
-"""The number of equal parts into which entities are hashed; a split by entity takes some."""
+"""The number of hash buckets for entities. Each entity split covers a range of them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,8 +33,8 @@ class EntitySplit:
     def __post_init__(self) -> None:
         if not (self.columns and 0 <= self.first < self.end <= PARTS):
             raise BadInput(
-                f"parts {self.first} to {self.end} of {PARTS} are not a split by entity",
-                "Name the key columns, and a range of parts between 0 and 1000.",
+                f"parts {self.first} to {self.end} of {PARTS} are not a valid entity split",
+                "Pass the key columns and a range of parts between 0 and 1000.",
             )
 
 
@@ -45,18 +45,18 @@ Split = tuple[int | None, int | None] | EntitySplit
 def entity_splits(
     columns: tuple[str, ...], shares: dict[str, int], seed: int = 0
 ) -> dict[str, EntitySplit]:
-    """Adjacent splits of the given sizes in 1,000ths. Raises BadInput if they exceed the whole."""
+    """Builds adjacent splits from sizes in thousandths. Raises BadInput above 100%."""
     if (total := sum(shares.values())) > PARTS:
         raise BadInput(
-            f"the shares add up to {total / 10:g}%, which is not a split of the entities",
+            f"the shares add up to {total / 10:g}%, which exceeds 100%",
             "Use shares that add up to at most 100%.",
         )
     if small := [name for name, size in shares.items() if size < 1]:
-        raise BadInput(f"the share of {small[0]!r} is less than 0.1%", "Use a larger share.")
-    splits, first = {}, 0
+        raise BadInput(f"the share of split {small[0]!r} is less than 0.1%", "Use a larger share.")
+    splits, start = {}, 0
     for name, size in shares.items():
-        splits[name] = EntitySplit(columns, first, first + size, seed)
-        first += size
+        splits[name] = EntitySplit(columns, start, start + size, seed)
+        start += size
     return splits
 
 
@@ -79,20 +79,20 @@ def is_in_split(rows: pa.Table, time_column: str, split: Split) -> npt.NDArray[n
         return has_key & (parts >= split.first) & (parts < split.end)
     times = rows.column(time_column).cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64())
     start, end = split
-    chosen = pa.array(np.ones(rows.num_rows, dtype=bool))
+    mask = pa.array(np.ones(rows.num_rows, dtype=bool))
     if start is not None:
-        chosen = pc.and_(chosen, pc.greater_equal(times, start))
+        mask = pc.and_(mask, pc.greater_equal(times, start))
     if end is not None:
-        chosen = pc.and_(chosen, pc.less(times, end))
-    return np.asarray(chosen.fill_null(False), dtype=np.bool_)
+        mask = pc.and_(mask, pc.less(times, end))
+    return np.asarray(mask.fill_null(False), dtype=np.bool_)
 
 
 def with_plain_keys(rows: pa.Table, splits: Iterable[Split]) -> pa.Table:
-    """The rows with the text keys of splits as Arrow's ``string``, whichever library made them."""
+    """Casts the splits' string-like key columns to Arrow's plain ``string`` type."""
     keys = {name for split in splits if isinstance(split, EntitySplit) for name in split.columns}
-    for place, field in enumerate(rows.schema):
+    for index, field in enumerate(rows.schema):
         if field.name in keys and _is_other_text(field.type):
-            rows = rows.set_column(place, field.name, rows.column(place).cast(pa.string()))
+            rows = rows.set_column(index, field.name, rows.column(index).cast(pa.string()))
     return rows
 
 
@@ -102,17 +102,18 @@ def _is_other_text(kind: pa.DataType) -> bool:
 
 
 def _hashable(keys: pa.Table) -> pa.Table:
-    """The keys of a set that an earlier release made without ``with_plain_keys``.
+    """Converts the keys of a training set from a release before ``with_plain_keys``.
 
-    Text of digits was hashed as numbers there. That stays, so that no entity changes its split.
+    Those releases hashed digit strings as numbers. This is preserved so that no entity changes
+    splits.
     """
-    for place, field in enumerate(keys.schema):
+    for index, field in enumerate(keys.schema):
         if _is_other_text(field.type):
             try:
-                values = keys.column(place).cast(pa.int64())
+                values = keys.column(index).cast(pa.int64())
             except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-                values = keys.column(place).cast(pa.string())
-            keys = keys.set_column(place, field.name, values)
+                values = keys.column(index).cast(pa.string())
+            keys = keys.set_column(index, field.name, values)
     return keys
 
 
@@ -125,7 +126,7 @@ def split_data(split: Split) -> Any:
 
 
 def split_from(data: Any) -> Split:
-    """The split from the result of ``split_data``."""
+    """Parses a split from the JSON data that ``split_data`` returns."""
     if isinstance(data, dict):
         return EntitySplit(**{**data, "columns": tuple(data["columns"])})
     start, end = data

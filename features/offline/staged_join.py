@@ -8,7 +8,7 @@
    them by part of the spine. A bucket that is too large for one task is divided among several.
 3. *part*: The features of all views are joined to the spine's own columns, in its order.
 
-No process loads a whole table. The caller chooses who runs the tasks: this process, or Ray.
+No process loads a whole table. The caller runs the tasks in this process or on Ray.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Runner(Protocol):
     def __call__(
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
     ) -> list[Result]:
-        """The results, in the order of the work. ``stage`` is the name that users see."""
+        """Returns the results in the order of ``work``. ``stage`` is shown to users."""
         ...
 
 
@@ -83,15 +83,15 @@ def staged_join(
     ``sources`` is by the source's name. Errors and NaN are counted in ``bad``. Raises BadInput
     for a spine that does not fit the plan.
     """
-    # If the tasks exchange their files over a storage, only this process has the spine's file and
-    # the place of the output. A table would be sent with the task.
-    near = run if is_local(job.spine) else run_here
+    # If tasks exchange files through object storage, only this process can access the spine file
+    # and the output path. An in-memory spine is written here to avoid sending it to a task.
+    run_io = run if is_local(job.spine) else run_here
 
     def write_spine(spine: pa.Table | str | Path) -> list[int]:
         return write_parts(job.spine, spine_parts(spine, job.plan, job.time_column))
 
-    begin = run_here if isinstance(spine, pa.Table) else near
-    (rows,) = begin("spine", write_spine, [spine])
+    run_spine = run_here if isinstance(spine, pa.Table) else run_io
+    (rows,) = run_spine("spine", write_spine, [spine])
     parts = range(len(rows))
     counts = run("exchange spine", partial(split_spine, job), parts)
     repeated = _repeated(job, sources, run)
@@ -105,19 +105,19 @@ def staged_join(
         )
         for index, view in enumerate(job.plan.views)
     ]
-    of_views = run("join bucket", join_bucket, list(itertools.chain.from_iterable(ranges)))
-    of_requests = run("finish part", partial(finish_part, job, ranges), parts)
+    view_errors = run("join bucket", join_bucket, list(itertools.chain.from_iterable(ranges)))
+    request_errors = run("finish part", partial(finish_part, job, ranges), parts)
     if bad is not None:
-        bad.update(*of_views, *of_requests)
+        bad.update(*view_errors, *request_errors)
 
     def write_output(path: Path) -> int:
         return write_tables(path, (read_place([job.finished_part(part)], 0) for part in parts))
 
-    return near("write", write_output, [out])[0]
+    return run_io("write", write_output, [out])[0]
 
 
 def run_here(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
-    """Implements Runner: does one after the other."""
+    """A ``Runner`` that runs tasks sequentially in this process."""
     return [task(piece) for piece in work]
 
 
@@ -137,19 +137,19 @@ def split_spine(job: Job, part: int) -> list[list[int]]:
     for view in job.plan.views:
         if view.key_columns not in counts:
             keys = key_table(view, spine, job.time_column, job.plan.lag)
-            place = bucket_of(keys.select(view.key_columns), job.buckets)
+            bucket_ids = bucket_of(keys.select(view.key_columns), job.buckets)
             keys = keys.append_column(ROW, pa.array(np.arange(spine.num_rows)))
             path = job.keys_of_part(view, part)
-            counts[view.key_columns] = write_split(path, keys, place, job.buckets)
+            counts[view.key_columns] = write_split(path, keys, bucket_ids, job.buckets)
     return [counts[view.key_columns] for view in job.plan.views]
 
 
 def split_events(job: Job, work: EventChunk) -> list[int]:
     """Splits some files of a source by the key of an entity; returns the rows per bucket."""
     events = read_files(work.files, work.view.view.source, work.columns, work.repeated)
-    place = bucket_of(events.select(work.view.view.entity.keys), job.buckets)
+    bucket_ids = bucket_of(events.select(work.view.view.entity.keys), job.buckets)
     path = job.events_of_chunk(work.view, work.chunk)
-    return write_split(path, events, place, job.buckets)
+    return write_split(path, events, bucket_ids, job.buckets)
 
 
 def join_bucket(work: BucketRange) -> BadValues:
@@ -162,9 +162,9 @@ def join_bucket(work: BucketRange) -> BadValues:
     spine = pa.concat_tables(spines).combine_chunks()
     keys, lag = spine.drop_columns([ROW]), job.plan.lag
     features = features_as_of(view, events_of(work), keys, inclusive=job.inclusive, lag=lag)
-    answers = stored_table(job.plan, view, features).append_column(ROW, spine.column(ROW))
+    results = stored_table(job.plan, view, features).append_column(ROW, spine.column(ROW))
     starts = itertools.accumulate((table.num_rows for table in spines), initial=0)
-    slices = (answers.slice(a, t.num_rows) for a, t in zip(starts, spines, strict=False))
+    slices = (results.slice(a, t.num_rows) for a, t in zip(starts, spines, strict=False))
     write_parts(work.result, slices)
     bad = BadValues()
     bad.count(view.role, features)
@@ -177,44 +177,44 @@ def finish_part(job: Job, ranges: Sequence[Sequence[BucketRange]], part: int) ->
     ``ranges`` are the tasks of stage 2, by view. Returns the bad values of the request views.
     """
     stored = {
-        view.role: _in_order(_answers(part, of_view)).drop_columns([ROW])
-        for view, of_view in zip(job.plan.views, ranges, strict=True)
+        view.role: _in_order(_answers(part, tasks)).drop_columns([ROW])
+        for view, tasks in zip(job.plan.views, ranges, strict=True)
     }
     bad = BadValues()
-    whole = assemble(job.plan, read_place([job.spine], part), job.time_column, stored, bad)
-    write_parts(job.finished_part(part), [whole])
+    joined = assemble(job.plan, read_place([job.spine], part), job.time_column, stored, bad)
+    write_parts(job.finished_part(part), [joined])
     return bad
 
 
 def _answers(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
     """The features that the tasks of a view computed for a part's rows, bucket by bucket."""
-    wholes: list[pa.Table] = []
+    buckets: list[pa.Table] = []
     ranges = [work for work in ranges if part in work.parts]
-    for _, of_bucket in itertools.groupby(ranges, key=lambda work: work.bucket):
+    for _, tasks in itertools.groupby(ranges, key=lambda work: work.bucket):
         tables: dict[tuple[str, ...], list[pa.Table]] = {}
-        for work in of_bucket:
+        for work in tasks:
             features = () if work.share is None else work.share.features
-            answers = read_place([work.result], part - work.parts.start)
-            tables.setdefault(features, []).append(answers)
-        whole = _side_by_side([pa.concat_tables(answers) for answers in tables.values()])
-        wholes.append(whole.select(wholes[0].column_names) if wholes else whole)
-    return pa.concat_tables(wholes)
+            results = read_place([work.result], part - work.parts.start)
+            tables.setdefault(features, []).append(results)
+        merged = _side_by_side([pa.concat_tables(results) for results in tables.values()])
+        buckets.append(merged.select(buckets[0].column_names) if buckets else merged)
+    return pa.concat_tables(buckets)
 
 
 def _side_by_side(tables: Sequence[pa.Table]) -> pa.Table:
-    """The columns of several tables that have the same rows, each in any order."""
+    """Combines the columns of tables that have the same rows, aligned by row number."""
     if len(tables) == 1:
         return tables[0]
-    whole, *others = (_in_order(table) for table in tables)
+    merged, *others = (_in_order(table) for table in tables)
     for table in others:
         for name in table.drop_columns([ROW]).column_names:
-            whole = whole.append_column(name, table.column(name))
-    return whole
+            merged = merged.append_column(name, table.column(name))
+    return merged
 
 
-def _in_order(answers: pa.Table) -> pa.Table:
+def _in_order(rows: pa.Table) -> pa.Table:
     """The rows in the order of the spine."""
-    return answers.take(pa.array(np.argsort(answers.column(ROW).to_numpy(), kind="stable")))
+    return rows.take(pa.array(np.argsort(rows.column(ROW).to_numpy(), kind="stable")))
 
 
 def _repeated(
@@ -276,18 +276,18 @@ def _ranges(
     bucketed = side.is_bucketed_for(view, job.buckets)
     chunks = [(c, rows) for c, rows in exchanged if event_side(c.view) == event_side(view)]
     paths = tuple(job.events_of_chunk(view, chunk.chunk) for chunk, _ in chunks)
-    left_out = repeated.get(view.view.source.name, ())
+    duplicate_files = repeated.get(view.view.source.name, ())
     for bucket in range(job.buckets):
         files = side.of_bucket(bucket, job.buckets) if bucketed else ()
         events = sum(file.rows for file in files) + sum(rows[bucket] for _, rows in chunks)
         for parts in row_ranges([count[index][bucket] for count in counts], TASK_ROWS):
-            yield BucketRange(job, index, bucket, parts, events, files, left_out, paths)
+            yield BucketRange(job, index, bucket, parts, events, files, duplicate_files, paths)
 
 
 def _without_hot(ranges: Iterable[BucketRange], run: Runner) -> list[BucketRange]:
-    """The work, with that of the largest buckets divided among several tasks."""
-    every = list(ranges)
-    hot = [work for work in every if work.rows > _HOT * TASK_ROWS]
+    """Splits the tasks of oversized buckets into smaller tasks."""
+    tasks = list(ranges)
+    hot = [work for work in tasks if work.rows > _HOT * TASK_ROWS]
     cuts = run("cut hot buckets", lambda work: cut_times(work, TASK_ROWS), hot)
-    shares = {work.result: divided(work, times) for work, times in zip(hot, cuts, strict=True)}
-    return [share for work in every for share in shares.get(work.result, [work])]
+    subtasks = {work.result: divided(work, times) for work, times in zip(hot, cuts, strict=True)}
+    return [task for work in tasks for task in subtasks.get(work.result, [work])]

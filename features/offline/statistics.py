@@ -46,7 +46,7 @@ class FeatureStatistics:
     """The statistics of one feature over the sampled rows.
 
     ``missing`` counts nulls and ``nan`` counts NaNs. Numbers (and times, as UTC µs) have extremes,
-    mean, ``quantiles`` by their share and a histogram: ``counts`` between ``edges``, which go from
+    mean, ``quantiles`` by fraction and a histogram: ``counts`` between ``edges``, which go from
     the 1 % to the 99 % quantile. Values beyond them count in the first and last bin. Text and
     booleans have their most ``frequent`` values, lists and maps the fewest and most ``items``.
     """
@@ -100,7 +100,7 @@ def view_statistics(
     Raises NotFound for a missing table, BadInput for a plan of several views.
     """
     if len(plan.views) != 1 or plan.requests:
-        raise BadInput(f"{plan.name} is not a single feature view", "Name one view at a time.")
+        raise BadInput(f"{plan.name} is not a single feature view", "Pass one view at a time.")
     view, snapshots = plan.views[0].view, read_snapshots(plan, lake)
     snapshot = snapshots[view.source.table]
     with held(lake, snapshots), tempfile.TemporaryDirectory(prefix="tondo-statistics-") as folder:
@@ -130,9 +130,9 @@ def _values(
     join_local(plan, lake, sample, after, time_column=_KNOWN, inclusive=True, snapshots=snapshots)
     changing = tuple(name for name in view.features if name in changing_with_time(view.derived))
     if changing:
-        some = ViewPlan.of(view.role, view.view, view.key_columns, changing)
+        subset = ViewPlan.of(view.role, view.view, view.key_columns, changing)
         outputs = tuple(output for output in plan.outputs if output.feature in changing)
-        earlier = replace(plan, views=(some,), outputs=outputs)
+        earlier = replace(plan, views=(subset,), outputs=outputs)
         join_local(earlier, lake, sample, before, time_column=_KNOWN, snapshots=snapshots)
     for output in plan.outputs:
         column = pq.read_table(after, columns=[output.column]).column(0)
@@ -150,28 +150,28 @@ def sampled(
     rows: int,
     seed: int,
 ) -> pa.Table:
-    """A uniform sample of ``rows`` events, or all if there are fewer: their keys and two times.
+    """Samples up to ``rows`` events uniformly.
 
-    The times are that of the event, and the time from which requests see it. Events that are not
-    visible yet are left out.
+    Returns their keys, event times and the times at which they became visible. Events that are not
+    visible yet are skipped.
     """
     keys, source = view.entity.keys, view.source
-    random, kept = np.random.default_rng(seed), None
+    random, sample = np.random.default_rng(seed), None
     for piece in _pieces(view, lake, snapshot, between):
         if image := source.before_image:
             piece = piece.filter(pc.invert(pc.fill_null(piece.column(image), False)))
         at, available = piece.column(source.event_time), piece.column(source.available_at)
         visible = pc.if_else(pc.greater(available, at), available, at)
         columns = [*(piece.column(k) for k in keys), at, visible]
-        whole = pa.table(columns, [*keys, _AT, _KNOWN]).drop_null()
-        whole = whole.filter(pc.less_equal(whole.column(_KNOWN).cast(pa.int64()), now))
-        drawn = whole.append_column(_DRAW, pa.array(random.random(whole.num_rows)))
-        kept = drawn if kept is None else pa.concat_tables([kept, drawn])
-        if kept.num_rows > rows:
-            draws = kept.column(_DRAW).to_numpy()
-            kept = kept.take(pa.array(np.sort(np.argpartition(draws, rows)[:rows])))
-    assert kept is not None
-    return kept.drop_columns([_DRAW])
+        events = pa.table(columns, [*keys, _AT, _KNOWN]).drop_null()
+        events = events.filter(pc.less_equal(events.column(_KNOWN).cast(pa.int64()), now))
+        drawn = events.append_column(_DRAW, pa.array(random.random(events.num_rows)))
+        sample = drawn if sample is None else pa.concat_tables([sample, drawn])
+        if sample.num_rows > rows:
+            draws = sample.column(_DRAW).to_numpy()
+            sample = sample.take(pa.array(np.sort(np.argpartition(draws, rows)[:rows])))
+    assert sample is not None
+    return sample.drop_columns([_DRAW])
 
 
 def _pieces(view: FeatureView, lake: Lake, snapshot: int, between: Moments) -> Iterator[pa.Table]:
@@ -205,15 +205,15 @@ def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
 
 def _of_numbers(present: pa.ChunkedArray) -> dict[str, Any]:
     numbers = present.cast(pa.int64()) if pa.types.is_timestamp(present.type) else present
-    exact = numbers.to_numpy()  # a float would make one of two long ids
+    exact = numbers.to_numpy()  # converting to float could merge distinct long ids
     array: npt.NDArray[np.float64] = np.asarray(exact, dtype=np.float64)
     is_number = ~np.isnan(array)
     nan, distinct = int((~is_number).sum()), len(np.unique(exact[is_number]))
     finite = array[np.isfinite(array)]
     if not finite.size:
         return {"nan": nan, "distinct": distinct}
-    shares = np.quantile(finite, QUANTILES, method="nearest")
-    low, high = shares[0], shares[-1]
+    quantiles = np.quantile(finite, QUANTILES, method="nearest")
+    low, high = quantiles[0], quantiles[-1]
     edges = np.linspace(low, high, BINS + 1 if low < high else 2)
     counts, _ = np.histogram(np.clip(finite, low, high), edges)
     return {
@@ -222,7 +222,7 @@ def _of_numbers(present: pa.ChunkedArray) -> dict[str, Any]:
         "minimum": float(finite.min()),
         "maximum": float(finite.max()),
         "mean": float(finite.mean()),
-        "quantiles": {str(q): float(v) for q, v in zip(QUANTILES, shares, strict=True)},
+        "quantiles": {str(q): float(v) for q, v in zip(QUANTILES, quantiles, strict=True)},
         "edges": edges.tolist(),
         "counts": counts.tolist(),
     }

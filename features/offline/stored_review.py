@@ -38,7 +38,7 @@ from tondo.features.offline.load_review import (
 def stored_remarks(
     views: Iterable[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None = None
 ) -> Iterator[str]:
-    """Remarks on the rows behind some views, in the ``snapshots`` by table, or else the latest."""
+    """Checks the views' source rows at ``snapshots``, which default to the latest."""
     by_source: dict[str, list[FeatureView]] = {}
     for view in views:
         for each in (view, *(joined.view for joined in view.source.joined_views)):
@@ -58,7 +58,7 @@ def stored_remarks(
             if source.at is not None:
                 yield from _external_remarks(read, source, readers)
         except (BadInput, Conflict, NotFound, Unavailable) as error:
-            # A table outside may have changed meanwhile, or have bad rows that were not needed.
+            # An external table may have changed since, or have bad rows that were not needed.
             yield f"the rows of {source.name} could not be checked: {error.what}"
 
 
@@ -70,7 +70,7 @@ def _external_remarks(read: Reader, source: Source, views: Sequence[FeatureView]
         yield (
             f"{source.table} has {rows_text(copies)} equal to another in all columns of "
             f"{source.name}, and every copy counts. If they were written twice, remove them there, "
-            "or name what identifies a row with event_id= in the source"
+            "or declare the id columns with event_id= in the source"
         )
 
 
@@ -119,12 +119,12 @@ def _conflict_remarks(read: Reader, source: Source, views: Sequence[FeatureView]
         remedy = (
             f"load the right rows: tondo features ingest {source.name} FILE --replace FROM/UNTIL"
             if source.at is None
-            else "remove the others there, or name the time of their arrival with available_at="
+            else "remove the others there, or set the arrival time column with available_at="
         )
         yield (
             f"{source.table} has rows with the same {', '.join(source.id_columns)} that differ in "
             f"{', '.join(conflicts.columns)} ({conflicts.ids:,} id{'s' * (conflicts.ids > 1)}). "
-            "Features use the first to become available, and of equal times the one with the "
+            "Features use the first to become available, and ties go to the row with the "
             f"smallest values, even if it was added later. To choose, {remedy}"
         )
 
@@ -132,14 +132,14 @@ def _conflict_remarks(read: Reader, source: Source, views: Sequence[FeatureView]
 def before_image_remarks(
     read: Reader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
-    """A remark for each view that subtracts rows which it has not added before."""
+    """Warns about each view that subtracts rows that it never added."""
     for view in {view.name: view for view in views}.values() if source.before_image else ():
         columns = _matched_columns(view)
         if count := unmatched_before_images(read, source, view.entity.keys, columns):
             yield (
                 f"{source.table} has {rows_text(count)} with {source.before_image} = true but no "
                 f"earlier row with the same {', '.join(columns)}. {view.name} subtracts such rows "
-                "all the same, so its values are wrong, and counts can be negative. Load the "
+                "anyway, so its values are wrong, and counts can be negative. Load the "
                 "missing rows, such as a full copy from before the first change"
             )
 
@@ -156,7 +156,7 @@ def _matched_columns(view: FeatureView) -> list[str]:
 def unmatched_before_images(
     read: Reader, source: Source, keys: Sequence[str], columns: Sequence[str]
 ) -> int:
-    """How many before-images find no row to cancel that is equal in ``columns`` and known by then.
+    """Counts the before-images that match no earlier row in ``columns``.
 
     Memory holds a few numbers for each row that equals a before-image.
     """
@@ -192,7 +192,7 @@ def unmatched_before_images(
 
 
 def _shortfall(contents: Numbers, is_image: Mask) -> int:
-    """How far the running count of each run of equal contents falls below zero, summed."""
+    """Sums how far the running count falls below zero in each group of equal rows."""
     steps = np.where(is_image, -1, 1)
     balance = np.cumsum(steps)
     starts = np.unique(contents, return_index=True)[1]

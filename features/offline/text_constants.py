@@ -1,4 +1,4 @@
-"""Remarks on conditions whose constant, a text or an integer code, matches no row of the data."""
+"""Warns about conditions whose string or integer constant matches no row."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _LEAST_ROWS = 100
 _SHORT_LIST = 5
 """A longer list, such as one of countries, is expected to have values that the data lacks."""
 _GUARDS = ("", 0, -1)
-"""Constants that conditions test for just in case."""
+"""Sentinel values that conditions test for defensively. They are never reported."""
 _VERBS = {
     "eq": "compares {} with",
     "contains": "tests whether {} contains",
@@ -41,14 +41,14 @@ _VERBS = {
 def text_constant_remarks(
     views: Iterable[ViewPlan], lake: Lake, snapshots: Mapping[str, int]
 ) -> list[str]:
-    """The remarks on the planned features of some views."""
+    """Reports unmatched constants in the views' planned features."""
     check = ConstantCheck(lake, snapshots)
     check.add_views(views)
     return check.remarks()
 
 
 def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
-    """The remarks on all features of a view, for the latest rows."""
+    """Reports unmatched constants in a view's features, using the latest rows."""
     plan = ViewPlan.of(view.name, view, view.entity.keys, tuple(view.features))
     return text_constant_remarks([plan], lake, {})
 
@@ -56,7 +56,7 @@ def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
 def join_constant_remarks(
     plan: ServicePlan, joined: Path, lake: Lake, snapshots: Mapping[str, int]
 ) -> list[str]:
-    """The remarks on the views and request views of a join whose result is in ``joined``."""
+    """Reports unmatched constants in a join whose result file is ``joined``."""
     check = ConstantCheck(lake, snapshots)
     check.add_plan(plan, joined)
     return check.remarks()
@@ -167,8 +167,10 @@ def _tests(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
 def _are_codes(origins: Iterable[ValueOrigin]) -> bool:
     """Whether the values are stored integers, and not results of arithmetic."""
     return all(
-        each.table and isinstance(each.expr, Col) and each.table.dtypes[each.expr.name] == "int"
-        for each in origins
+        origin.table
+        and isinstance(origin.expr, Col)
+        and origin.table.dtypes[origin.expr.name] == "int"
+        for origin in origins
     )
 
 

@@ -39,7 +39,7 @@ from tondo.features.values.naming import did_you_mean
 
 RECORD, SPINE, DATA = "record.json", "spine.parquet", "data.parquet"
 _BAD_VALUES = "bad-values.json"
-"""Written only if there are any. It is apart from the record, whose fields are fixed."""
+"""Error and NaN counts, if any. A separate file, because the record's fields are fixed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,22 +70,28 @@ class TrainingSet:
 
     @property
     def path(self) -> Path:
-        """The data: the spine's columns and one per feature, as Parquet."""
+        """The path of the Parquet file with the spine's columns and one column per feature."""
         return Path(self.folder) / DATA
 
     @property
     def spine(self) -> Path:
-        """The spine it was made from, as Parquet."""
+        """The path of the Parquet file with the training set's spine."""
         return Path(self.folder) / SPINE
 
     @boundary
     def table(self, split: str | None = None) -> pa.Table:
-        """The rows, or those of one split. Raises NotFound for a split that was not declared."""
+        """Reads the training set as an Arrow table.
+
+        Raises NotFound if the split was not declared.
+
+        Args:
+            split: The name of a split, such as ``"train"``. By default, all rows are read.
+        """
         rows = pq.read_table(self.path)
         if split is None:
             return rows
         if split not in self.splits:
-            raise NotFound(f"no split {split!r}", did_you_mean(split, self.splits, "splits"))
+            raise NotFound(f"split {split!r} not found", did_you_mean(split, self.splits, "splits"))
         return rows_of(rows, self.time_column, self.splits[split])
 
 
@@ -145,23 +151,23 @@ def build_training_set(
         try:
             os.replace(new, final)
         except OSError:
-            if not final.is_dir():  # else another process made the same set meanwhile
+            if not final.is_dir():  # else another process created the same set first
                 raise
     return load_training_set(final)
 
 
 @boundary
 def load_training_set(folder: str | Path) -> TrainingSet:
-    """The record in a training set's folder. Raises NotFound or DamagedData."""
+    """Loads the training set stored in ``folder``. Raises NotFound or DamagedData."""
     path = Path(folder) / RECORD
     if not path.exists():
-        raise NotFound(f"there is no training set in {folder}", "Build it first.")
+        raise NotFound(f"no training set found in {folder}", "Build it first.")
     try:
         data = orjson.loads(path.read_bytes())
         splits = {name: split_from(split) for name, split in data["splits"].items()}
         return TrainingSet(**{**data, "splits": splits, "folder": str(Path(folder).absolute())})
     except (orjson.JSONDecodeError, KeyError, TypeError, ValueError) as error:
-        raise DamagedData(f"{path} is not the record of a training set: {error}", "") from None
+        raise DamagedData(f"{path} is not a valid training set record: {error}", "") from None
 
 
 def read_bad_values(folder: Path) -> BadValues:
@@ -179,7 +185,7 @@ def read_bad_values(folder: Path) -> BadValues:
 def training_sets(folder: str | Path) -> list[TrainingSet]:
     """All training sets in a folder, the newest first."""
     sets = [load_training_set(path.parent) for path in Path(folder).glob(f"*/{RECORD}")]
-    return sorted(sets, key=lambda one: (-one.created_at, one.id))
+    return sorted(sets, key=lambda item: (-item.created_at, item.id))
 
 
 def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinReport:
@@ -190,7 +196,7 @@ def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinRepor
     """
     if training_set.erased:
         raise Conflict(
-            f"training set {training_set.id} cannot be rebuilt: rows of it, or events behind it, "
+            f"training set {training_set.id} cannot be rebuilt: some of its rows or events "
             "were erased",
             "Build a new training set.",
         )
@@ -268,9 +274,9 @@ def erase_from_parquet(path: Path, subject: Subject) -> Erased:
         pq.ParquetWriter(temporary, file.schema_arrow, compression=_codec(file)) as writer,
     ):
         for table in _groups(file, file.schema_arrow.names):
-            kept = table.filter(pc.invert(subject.rows_of(table)))
-            rows += table.num_rows - kept.num_rows
-            writer.write_table(kept)
+            remaining = table.filter(pc.invert(subject.rows_of(table)))
+            rows += table.num_rows - remaining.num_rows
+            writer.write_table(remaining)
     sync_folder(path.parent)
     return Erased(rows, 1, 1, size)
 

@@ -62,11 +62,11 @@ def duplicate_positions(
         seen.add(hashes)
     if is_contested:
         columns = sorted(name for name, dtype in source.columns.items() if "<" not in dtype)
-        rivals = pa.concat_tables(
+        candidates = pa.concat_tables(
             rows.select([*columns, POSITION]).filter(contested.has(_hashes(rows, source)))
             for rows in _candidates(read(), source)
         )
-        positions.append(_losers(rivals, source))
+        positions.append(_losers(candidates, source))
     return np.unique(np.concatenate(positions))
 
 
@@ -79,17 +79,17 @@ def _candidates(pieces: Iterable[pa.Table], source: Source) -> Iterator[pa.Table
 
 
 def _hashes(rows: pa.Table, source: Source) -> Numbers:
-    """64 bits of each key. A collision only makes ``_losers`` look at more rows."""
+    """Hashes each key to 64 bits. A collision only adds rows for ``_losers`` to compare."""
     key = typed_columns(rows, source, source.unique_columns)
     return np.asarray(row_digests([*key.values()])[0])
 
 
-def _losers(rivals: pa.Table, source: Source) -> Ints:
+def _losers(candidates: pa.Table, source: Source) -> Ints:
     """The positions of the rows that are not the first event with their key."""
     key = source.unique_columns
-    order = dict.fromkeys([*key, source.available_at, source.event_time, *rivals.column_names])
+    order = dict.fromkeys([*key, source.available_at, source.event_time, *candidates.column_names])
     # Reversing puts null and NaN first; the option for that differs between versions of Arrow.
-    rows = rivals.sort_by([(name, "descending") for name in order])[::-1]
+    rows = candidates.sort_by([(name, "descending") for name in order])[::-1]
     keys = row_digests([*typed_columns(rows, source, key).values()])
     wins = np.concatenate([[True], (keys[:, 1:] != keys[:, :-1]).any(axis=0)])
     if source.event_id:  # rows with the winner's id are the same event

@@ -33,7 +33,7 @@ class Retention:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What to change: tags to set (with the snapshot's id) or remove, and snapshots to remove."""
+    """The tags to set (with their snapshot ids), tags to remove, and snapshots to expire."""
 
     tags: Mapping[str, int] = field(default_factory=dict)
     untag: frozenset[str] = frozenset()
@@ -55,15 +55,15 @@ def judge(history: History, retention: Retention, needed: Collection[int], now: 
             days[day_of(snapshot.at)] = snapshot.id
     tags = {tag: snapshot.id for snapshot in history.snapshots for tag in snapshot.tags}
     untag = frozenset(tag for tag in tags if _DAY_TAG.fullmatch(tag) and tag not in days)
-    stay = {*needed, *days.values(), *(id for tag, id in tags.items() if tag not in untag)}
-    gone = frozenset(
+    retained = {*needed, *days.values(), *(id for tag, id in tags.items() if tag not in untag)}
+    expired = frozenset(
         snapshot.id
         for snapshot in history.snapshots
         if snapshot.until is not None
         and snapshot.until + retention.snapshots <= now
-        and snapshot.id not in stay
+        and snapshot.id not in retained
     )
-    return Verdict({t: id for t, id in days.items() if tags.get(t) != id}, untag, gone)
+    return Verdict({t: id for t, id in days.items() if tags.get(t) != id}, untag, expired)
 
 
 def day_of(moment: int) -> str:
@@ -81,7 +81,7 @@ class Replaced:
 
 @dataclass(frozen=True, slots=True)
 class Compacted:
-    """How many small files were merged, and into how many."""
+    """The number of files before (``files``) and after (``into``) a compaction."""
 
     files: int = 0
     into: int = 0
@@ -97,7 +97,7 @@ class Freed:
 
 
 class Span(NamedTuple):
-    """A number of rows, and the least and the largest value of a column in them."""
+    """A row count, with a column's minimum and maximum in those rows."""
 
     rows: int
     least: int
@@ -105,7 +105,7 @@ class Span(NamedTuple):
 
 
 class KeptLake(Lake, Protocol):
-    """A lake with maintenance, which is safe while others append and read."""
+    """A lake that supports maintenance concurrently with appends and reads."""
 
     def replace(
         self,
@@ -124,11 +124,11 @@ class KeptLake(Lake, Protocol):
         ...
 
     def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
-        """The summary of a snapshot; that of the latest for None or one that has expired."""
+        """Returns a snapshot's summary, or the latest if ``snapshot`` is None or expired."""
         ...
 
     def versions(self) -> dict[str, str]:
-        """For each table, a text that changes whenever its snapshots do."""
+        """Returns a version string per table, which changes whenever its snapshots do."""
         ...
 
     def footprint(self, name: str, known: Footprint) -> Footprint:
@@ -136,11 +136,11 @@ class KeptLake(Lake, Protocol):
         ...
 
     def keeping_files(self) -> AbstractContextManager[None]:
-        """Keeps all files that tables refer to, so that they can be copied."""
+        """Prevents the removal of any table's files, so that they can be copied."""
         ...
 
     def spans(self, name: str, column: str) -> list[Span]:
-        """The spans of a column of whole numbers or times (UTC µs), without reading the rows.
+        """Returns value ranges of an integer or time (UTC µs) column without reading rows.
 
         Together they cover all rows; some may be wider than necessary.
         """
@@ -186,7 +186,7 @@ class Rules:
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """What was done for a table; ``busy`` says why steps were left out."""
+    """The result of maintaining a table. ``busy`` is the reason for any skipped steps."""
 
     table: str
     rows: int = 0

@@ -43,7 +43,7 @@ class NameScope:
     features: dict[str, list[ValueOrigin]] = field(default_factory=dict)
 
     def origins(self, value: Expr | Aggregation) -> list[ValueOrigin]:
-        """Everything that a value can be taken from; empty if any of it is unknown."""
+        """Returns a value's possible origins, or an empty list if any is unknown."""
         if isinstance(value, Aggregation):
             is_pick = value.kind in _PICKS and value.k is None and value.group is None
             return self.origins(value.of) if is_pick and value.of is not None else []

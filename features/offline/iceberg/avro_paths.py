@@ -24,9 +24,9 @@ FILE_PATH, MANIFEST_PATH, MANIFEST_LENGTH = 100, 500, 501
 
 
 def edited(file: InputFile, edits: Edits) -> bytes:
-    """The content of an Iceberg Avro file with some fields of every record changed."""
-    with file.open() as opened:
-        content = opened.read()
+    """Returns an Iceberg Avro file's content with ``edits`` applied to every record."""
+    with file.open() as stream:
+        content = stream.read()
     with AvroFile[Any](file) as avro:
         decoder, codec = avro.decoder, avro.header.compression_codec()
         encoder, out = _encoder(content[: decoder.tell()])
@@ -52,7 +52,7 @@ class _Records:
         self._copied = 0
 
     def changed(self, count: int, struct: StructType, reader: StructReader) -> bytes:
-        """The block's ``count`` records with the changes."""
+        """Returns the block's ``count`` records with the edits applied."""
         for _ in range(count):
             self._struct(struct, reader)
         self._copy(len(self._content))
@@ -79,7 +79,7 @@ class _Records:
         self._copied = end
 
 
-def _encoder(begun: bytes) -> tuple[BinaryEncoder, io.BytesIO]:
+def _encoder(prefix: bytes) -> tuple[BinaryEncoder, io.BytesIO]:
     out = io.BytesIO()
-    out.write(begun)
+    out.write(prefix)
     return BinaryEncoder(out), out

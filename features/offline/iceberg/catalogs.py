@@ -1,4 +1,4 @@
-"""Opens catalogs of the company by the names that PyIceberg is configured with."""
+"""Opens external catalogs by their names in the PyIceberg configuration."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from tondo.features.values.naming import did_you_mean
 
 HINT = "Check the catalog in .pyiceberg.yaml, and the credentials in the environment."
 _STORAGE = {"s3.region": "AWS_REGION", "s3.endpoint": "AWS_ENDPOINT_URL"}
-"""What PyIceberg does not read from the environment by itself."""
+"""Properties that PyIceberg does not read from the environment itself."""
 _ANSWER_SECONDS = 30
 
 
 class _RestCatalog(RestCatalog):  # type: ignore[misc]
-    """Gives up on a server that does not answer; PyIceberg would wait for ever."""
+    """A REST catalog with a request timeout. PyIceberg would wait forever."""
 
     def _create_session(self) -> Any:
         session = super()._create_session()
@@ -29,7 +29,7 @@ class _RestCatalog(RestCatalog):  # type: ignore[misc]
 
 
 def catalog_called(name: str) -> Catalog:
-    """A catalog that PyIceberg is configured for. Raises NotFound with the nearest names."""
+    """Opens a configured catalog. Raises NotFound, suggesting similar names."""
     configured = Config()
     config = configured.get_catalog_config(name)
     if config is None:
@@ -43,7 +43,7 @@ def catalog_called(name: str) -> Catalog:
 
 
 def storage_properties() -> dict[str, str]:
-    """Region and endpoint of the object storage, as AWS's own tools find them."""
+    """Returns the object storage region and endpoint from the AWS environment variables."""
     return {
         name: os.environ[variable] for name, variable in _STORAGE.items() if variable in os.environ
     }

@@ -1,7 +1,7 @@
-"""Copies the lists of a table's files, for catalogs of the company.
+"""Copies a table's manifests for external catalogs.
 
-Tools that drop a table often delete its lists of files, and its whole folder. Tables in such a
-catalog therefore have a folder and lists of their own. Only the data files are the lake's.
+Tools that drop a table often delete its manifests and its whole folder. A published table therefore
+has its own folder and manifests, and shares only the data files with the lake.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ FOLDER = "_published"
 
 
 class Copies:
-    """The copies for one table, whose own ``location`` is in the lake."""
+    """The manifest copies for the lake table at ``location``."""
 
     def __init__(self, io: FileIO, location: str) -> None:
         lake, namespace, table = location.rsplit("/", 2)
@@ -28,31 +28,33 @@ class Copies:
         self._io = io
 
     def snapshot(self, original: Snapshot) -> Snapshot:
-        """A snapshot of the lake with the location of its copy."""
+        """Returns a snapshot that points to the copy of its manifest list."""
         return original.model_copy(update={"manifest_list": self._place(original.manifest_list)})
 
     def _place(self, file: str) -> str:
         return f"{self.location}/metadata/{file.rpartition('/')[2]}"
 
     def write(self, snapshots: Iterable[Snapshot], latest: Snapshot | None = None) -> None:
-        """Copies the lists of some snapshots of the lake, except what the ``latest`` copy has."""
+        """Copies the snapshots' manifests, except those already copied for ``latest``."""
         copies: set[str] = set()
         if latest:
             with suppress(FileNotFoundError):  # another tool may have removed it
                 manifests = read_manifest_list(self._io.new_input(latest.manifest_list))
                 copies = {manifest.manifest_path for manifest in manifests}
 
-        def copied(manifest: str) -> str:
-            place = self._place(manifest)
-            if place not in copies:
+        def copy_manifest(manifest: str) -> str:
+            target = self._place(manifest)
+            if target not in copies:
                 with self._io.new_input(manifest).open() as file:
-                    self._write(place, bytes(file.read()))
-                copies.add(place)
-            return place
+                    self._write(target, bytes(file.read()))
+                copies.add(target)
+            return target
 
-        for one in snapshots:
-            content = edited(self._io.new_input(one.manifest_list), {MANIFEST_PATH: copied})
-            self._write(self._place(one.manifest_list), content)
+        for snapshot in snapshots:
+            content = edited(
+                self._io.new_input(snapshot.manifest_list), {MANIFEST_PATH: copy_manifest}
+            )
+            self._write(self._place(snapshot.manifest_list), content)
 
     def _write(self, location: str, content: bytes) -> None:
         with self._io.new_output(location).create(overwrite=True) as file:
@@ -63,9 +65,9 @@ class Copies:
         return {location for location in files_below(self.location) if location.endswith(".avro")}
 
     def remove(self, files: Iterable[str], needed: Iterable[str]) -> None:
-        """Removes copies whose original is none of the files that the lake needs.
+        """Removes the copies whose original is not in ``needed``.
 
-        ``files`` were listed before it was found out what is needed, so that none is of a later
-        snapshot. A killed process leaves copies that no catalog knows; they go here, too.
+        List ``files`` before computing ``needed``, so that none belongs to a newer snapshot. This
+        also removes orphaned copies left by a killed process.
         """
         remove(set(files) - {self._place(location) for location in needed})

@@ -20,10 +20,10 @@ def check_readable(io: FileIO, locations: Iterable[str]) -> None:
                 for _ in file.iter_batches():
                     pass
         except (pa.ArrowInvalid, OSError) as error:
-            # Arrow raises a plain OSError without a number for a page that it cannot decode.
-            # An object storage that is down raises the same.
+            # Arrow raises a plain OSError without an errno for a page that it cannot decode.
+            # An object storage outage raises the same error.
             is_page = type(error) is OSError and not error.errno and is_local(location)
             if isinstance(error, OSError) and not is_page:
                 return
             what = f"{location.removeprefix('file://')} is damaged: {error}"
-            raise DamagedData(what, "Copy this file back from a backup.") from error
+            raise DamagedData(what, "Restore this file from a backup.") from error

@@ -37,11 +37,11 @@ from tondo.features.offline.lake import Erased, Matcher, OnStep
 from tondo.features.system.lake_files import sync
 
 Read: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
-"""Reads the rows of a data file, with some columns or all."""
+"""Reads the given columns of a data file, or all columns for None."""
 
 
 class Erasure:
-    """One erasure of one table. The caller holds the table's exclusive lock."""
+    """Erases rows from one table. The caller must hold the table's exclusive lock."""
 
     def __init__(self, heads: Heads, name: str, report: OnStep) -> None:
         self._heads = heads
@@ -49,7 +49,7 @@ class Erasure:
         self._report = report
         self._id = uuid.uuid4()
         self._numbers = itertools.count()
-        # The replacements of each data file with such rows: files without them, or none.
+        # Maps each data file with matching rows to its replacements (none if all rows match).
         self._replaced: dict[str, list[DataFile]] = {}
         self._manifests: dict[str, ManifestFile | None] = {}
 
@@ -83,12 +83,12 @@ class Erasure:
                     yield from manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
 
     def _rewritten(self, rows: pa.Table, mask: Any) -> list[DataFile]:
-        kept = rows.filter(pc.invert(mask))
-        if not kept.num_rows:
+        remaining = rows.filter(pc.invert(mask))
+        if not remaining.num_rows:
             return []
         table = self._table
         return list(
-            _dataframe_to_data_files(table.metadata, kept, table.io, self._id, self._numbers)
+            _dataframe_to_data_files(table.metadata, remaining, table.io, self._id, self._numbers)
         )
 
     def _renewed(self) -> Table:
@@ -140,8 +140,8 @@ class Erasure:
     def _written(
         self, manifest: ManifestFile, entries: Sequence[ManifestEntry]
     ) -> ManifestFile | None:
-        renewed = [new for entry in entries for new in self._renewed_entries(entry)]
-        if not renewed:
+        new_entries = [new for entry in entries for new in self._renewed_entries(entry)]
+        if not new_entries:
             return None
         table = self._table
         location = self._new(f"{self._id}-m{next(self._numbers)}.avro")
@@ -153,12 +153,12 @@ class Erasure:
             snapshot_id=manifest.added_snapshot_id or 0,
             avro_compression="gzip",
         ) as writer:
-            for entry in renewed:
+            for entry in new_entries:
                 writer.add_entry(entry)
-        written = writer.to_manifest_file()
-        written.sequence_number = manifest.sequence_number
-        written.min_sequence_number = manifest.min_sequence_number
-        return written
+        new_manifest = writer.to_manifest_file()
+        new_manifest.sequence_number = manifest.sequence_number
+        new_manifest.min_sequence_number = manifest.min_sequence_number
+        return new_manifest
 
     def _renewed_entries(self, entry: ManifestEntry) -> list[ManifestEntry]:
         files = self._replaced.get(entry.data_file.file_path, [entry.data_file])

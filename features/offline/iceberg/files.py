@@ -1,4 +1,4 @@
-"""The files of a table, on a disk or in an object storage, and the errors of both."""
+"""File access and error handling for tables on disk or in object storage."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tondo.features.system.lake_files import file_system
 
 
 class LakeIO(PyArrowFileIO):  # type: ignore[misc]
-    """PyIceberg's access to files, by the file systems that everything else here uses."""
+    """A PyIceberg FileIO that uses the same file systems as the rest of Tondo."""
 
     @staticmethod
     def parse_location(location: str, properties: Properties = EMPTY_DICT) -> tuple[str, str, str]:
@@ -38,10 +38,10 @@ class LakeIO(PyArrowFileIO):  # type: ignore[misc]
 
 
 def files_below(folder: str) -> dict[str, FileInfo]:
-    """The files below a location, by their own; one that disappears meanwhile may be missing."""
+    """Lists files recursively, keyed by location. Concurrently deleted files may be missing."""
     files, path = file_system(folder)
     infos = files.get_file_info(FileSelector(path, allow_not_found=True, recursive=True))
-    return {folder + one.path[len(path) :]: one for one in infos if one.type == FileType.File}
+    return {folder + info.path[len(path) :]: info for info in infos if info.type == FileType.File}
 
 
 def remove(locations: Iterable[str]) -> None:
@@ -53,7 +53,7 @@ def remove(locations: Iterable[str]) -> None:
 
 
 def written_by(folder: str, write_id: object) -> Iterator[str]:
-    """The files below a location that one write made."""
+    """Yields the files under ``folder`` that the given write created."""
     return (location for location in files_below(folder) if str(write_id) in location)
 
 
@@ -66,9 +66,9 @@ class KnownFiles:
         self._manifests: dict[str, frozenset[str]] = {}
 
     def __call__(self, table: Table) -> set[str]:
-        """The locations of all files that belong to a table's metadata, and its own."""
+        """Returns the locations of a table's metadata file and all files that it references."""
         metadata: TableMetadata = table.metadata
-        files = {table.metadata_location, *(one.metadata_file for one in metadata.metadata_log)}
+        files = {table.metadata_location, *(log.metadata_file for log in metadata.metadata_log)}
         for snapshot in metadata.snapshots:
             files.add(snapshot.manifest_list)
             files.update(*(self._of(manifest) for manifest in self._listed(snapshot)))
@@ -90,12 +90,12 @@ class KnownFiles:
 
 _DISK = "Check the disk and its permissions."
 _STORAGE = "Check storage.url, the credentials and the network, and try again."
-"""PyArrow's errors of an object storage have no error number."""
+"""The hint for errors without an errno, which PyArrow raises for object storage."""
 
 
 @contextmanager
 def telling(what: str) -> Iterator[None]:
-    """Raises storage errors as Tondo's own; ``what`` says what was being read or written."""
+    """Converts storage errors to Tondo errors. ``what`` names the data being accessed."""
     try:
         yield
     except OSError as error:
@@ -121,7 +121,7 @@ def _full(what: str) -> Unavailable:
 
 
 def database_error(error: Exception) -> BaseException | None:
-    """The error of the catalog's database, if this is one."""
+    """Returns the underlying database error, or None for other kinds of errors."""
     if isinstance(error, SQLAlchemyError):
         return getattr(error, "orig", None) or error
     return error if isinstance(error, sqlite3.Error) else None

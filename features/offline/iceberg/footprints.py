@@ -1,6 +1,6 @@
 """Reads a table's footprint from its metadata file, and parses only the snapshots that are new.
 
-A file lists all snapshots, and usually begins the list as the file before it did. The cursor is
+A file lists all snapshots, usually by appending to the previous file's list. The cursor is
 the length and checksum of the part that was read. PyIceberg's models are bypassed, because building
 them takes most of the time.
 """
@@ -19,22 +19,22 @@ from tondo.features.offline.lake import History
 _OPENING = b'"snapshots":['
 
 
-def read_footprint(content: bytes, version: str, known: Footprint) -> Footprint:
-    """The footprint in a metadata file; ``known`` is that in an earlier one, or empty."""
+def read_footprint(content: bytes, version: str, previous: Footprint) -> Footprint:
+    """Parses a metadata file's footprint, resuming from ``previous``, which may be empty."""
     start = content.find(_OPENING) + len(_OPENING)
-    length, checksum = known.cursor or (0, 0)
+    length, checksum = previous.cursor or (0, 0)
     if length and zlib.crc32(memoryview(content)[start : start + length]) == checksum:
         content = content[:start] + content[start + length :].removeprefix(b",")
     else:  # snapshots have expired, or an erasure has rewritten them
-        known, length, checksum = Footprint(), 0, 0
+        previous, length, checksum = Footprint(), 0, 0
     data = orjson.loads(content)
-    listed = data.get("snapshots") or []
-    if not listed:
-        return replace(known, version=version)
-    new = [snapshot_of(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in listed]
-    snapshots = new if known.last is None else [known.last, *new]
+    entries = data.get("snapshots") or []
+    if not entries:
+        return replace(previous, version=version)
+    new = [snapshot_of(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in entries]
+    snapshots = new if previous.last is None else [previous.last, *new]
     history = History.of("", snapshots, past_in(data.get("properties", {})))
-    text = b"," * bool(length) + orjson.dumps(listed)[1:-1]
+    text = b"," * bool(length) + orjson.dumps(entries)[1:-1]
     cursor = (length + len(text), zlib.crc32(text, checksum))
-    footprint = known.extended(history, listed[-1].get("summary", {}))
+    footprint = previous.extended(history, entries[-1].get("summary", {}))
     return replace(footprint, version=version, cursor=cursor)

@@ -30,15 +30,15 @@ from tondo.features.offline.iceberg.files import LakeIO, remove
 from tondo.features.offline.iceberg.metadata import NO_LISTS, StoredMetadata
 
 PREVIOUS = 20
-"""How many earlier metadata files stay, because readers may still use them."""
+"""The number of old metadata files to retain, because readers may still use them."""
 _TABLES = 64
 
 _latest: dict[str, tuple[str, StoredMetadata]] = {}
-"""For each folder of metadata, the file that was read or written last, and its content."""
+"""The most recently used metadata file and its content, by metadata folder."""
 
 
 class Heads:
-    """The tables of a catalog."""
+    """Loads and commits the metadata of a catalog's tables."""
 
     def __init__(self, catalog: SqlCatalog) -> None:
         self._catalog = catalog
@@ -50,7 +50,7 @@ class Heads:
         return self._table(tuple(name.split(".")), location, self._read(location))
 
     def location(self, name: str) -> str:
-        """Where a table's metadata is now. Raises NoSuchTableError."""
+        """Returns a table's current metadata location. Raises NoSuchTableError."""
         query = select(IcebergTables.metadata_location).where(*self._row(tuple(name.split("."))))
         with self._catalog.engine.connect() as connection:
             location = connection.execute(query).scalar()
@@ -64,7 +64,7 @@ class Heads:
             return bytes(file.read())
 
     def locations(self) -> dict[str, str]:
-        """Where the metadata of each table is now; it changes with every commit."""
+        """Returns each table's metadata location, which changes with every commit."""
         row = IcebergTables
         query = select(row.table_namespace, row.table_name, row.metadata_location)
         with self._catalog.engine.connect() as connection:
@@ -72,22 +72,25 @@ class Heads:
             return {f"{space}.{name}": location for space, name, location in rows}
 
     def commit(
-        self, table: Table, new: TableMetadata, ready: Callable[[str], None] = lambda _: None
+        self,
+        table: Table,
+        new: TableMetadata,
+        before_commit: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """Does as ``replace``, and keeps the last metadata files for their readers."""
+        """Replaces a table's metadata, retaining recent metadata files for their readers."""
         stamp = table.metadata.last_updated_ms
         last = MetadataLogEntry(metadata_file=table.metadata_location, timestamp_ms=stamp)
         log = [*new.metadata_log, last]
-        self.replace(table, new.model_copy(update={"metadata_log": log[-PREVIOUS:]}), ready)
+        self.replace(table, new.model_copy(update={"metadata_log": log[-PREVIOUS:]}), before_commit)
         with suppress(OSError):  # a later sweep removes them
             remove(entry.metadata_file for entry in log[:-PREVIOUS])
 
     def replace(
         self, table: Table, new: TableMetadata, ready: Callable[[str], None] = lambda _: None
     ) -> Table:
-        """Makes new metadata a table's.
+        """Writes new metadata and points the catalog to it.
 
-        ``ready`` is called with the location of its file before it counts. Raises
+        ``ready`` is called with the new file's location just before the catalog is updated. Raises
         CommitFailedException if another process has changed the table since it was loaded.
         """
         number = int(table.metadata_location.rpartition("/")[2].partition("-")[0]) + 1
@@ -106,7 +109,7 @@ class Heads:
         return self._table(table.name(), location, stored)
 
     def stored(self, table: Table) -> StoredMetadata:
-        """What is stored of a table's metadata."""
+        """Returns a table's parsed metadata file."""
         return self._read(table.metadata_location)
 
     def _moved(self, table: Table, location: str) -> bool:
@@ -127,12 +130,12 @@ class Heads:
         ]
 
     def _read(self, location: str) -> StoredMetadata:
-        """The metadata file at a location. Files never change, so the last one is remembered."""
-        before = _latest.get(_folder(location))
-        if before and before[0] == location:
-            return before[1]
+        """Reads a metadata file. Files are immutable, so the latest one is cached."""
+        cached = _latest.get(_folder(location))
+        if cached and cached[0] == location:
+            return cached[1]
         stored = StoredMetadata.parse(
-            self.content(location), before[1].lists if before else NO_LISTS
+            self.content(location), cached[1].lists if cached else NO_LISTS
         )
         _remember(location, stored)
         return stored
@@ -171,15 +174,15 @@ class Change(Transaction):  # type: ignore[misc]
     ) -> Transaction:
         # No other change can come between, so the requirements are always met.
         context = _TableMetadataUpdateContext()
-        for one in updates:
-            self._changed = _apply_table_update(one, self._changed, context)
+        for table_update in updates:
+            self._changed = _apply_table_update(table_update, self._changed, context)
         return self
 
 
 def latest_of(metadata: TableMetadata) -> Snapshot | None:
     """The current snapshot, which is usually the last one."""
     current = metadata.current_snapshot_id
-    return next((one for one in reversed(metadata.snapshots) if one.snapshot_id == current), None)
+    return next((s for s in reversed(metadata.snapshots) if s.snapshot_id == current), None)
 
 
 def _remember(location: str, stored: StoredMetadata) -> None:

@@ -1,4 +1,4 @@
-"""The lake as Apache Iceberg tables, on a disk or in an object storage.
+"""A lake of Apache Iceberg tables, on disk or in object storage.
 
 The catalog is in SQLite or PostgreSQL, and each table in a folder of its own. Iceberg records
 absolute paths, so a lake that was moved or copied gets new ones when it is opened. Appends from
@@ -109,8 +109,8 @@ class StagedFiles:
 class IcebergLake:
     """Iceberg tables that several processes can open at once.
 
-    ``root`` is a folder, or says where each part is. ``moved`` is called with the former location
-    of a lake that was moved or copied.
+    ``root`` is a folder, or the locations of the tables and catalog. If the lake was moved or
+    copied, ``moved`` is called with its previous location.
     """
 
     def __init__(
@@ -136,7 +136,7 @@ class IcebergLake:
 
     @property
     def root(self) -> Path:
-        """The folder on the disk."""
+        """The lake's local folder."""
         return self.place.folder
 
     def create(self, table: TableSpec) -> None:
@@ -203,7 +203,7 @@ class IcebergLake:
             return erasure.run(columns, matches, read)
 
     def history(self, name: str) -> History:
-        """The table's snapshots that are kept."""
+        """Returns the table's retained snapshots."""
         return replace(self._heads.stored(self._table(name)).history, table=name)
 
     def versions(self) -> dict[str, str]:
@@ -221,12 +221,12 @@ class IcebergLake:
             raise unknown_table(name, self.tables()) from None
 
     def reading(self, name: str, snapshot: int) -> AbstractContextManager[None]:
-        """Keeps a snapshot from expiring meanwhile."""
+        """Prevents a snapshot from expiring while the context is open."""
         return self._locks.reading(name, snapshot)
 
     @contextmanager
     def keeping_files(self) -> Iterator[None]:
-        """Keeps all files that tables refer to, so that they can be copied."""
+        """Prevents the removal of any table's files, so that they can be copied."""
         with ExitStack() as locks:
             for name in self.tables():
                 locks.enter_context(self._locks.rewriting(name, patient=True))
@@ -241,7 +241,7 @@ class IcebergLake:
         digest: str = "",
         summary: Mapping[str, str] | None = None,
     ) -> Replaced:
-        """Removes rows and adds others, in one snapshot."""
+        """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
         with self._locks.rewriting(name, patient=True):
             return replaced(self, name, where, data, digest, summary or {})
 
@@ -304,7 +304,7 @@ class IcebergLake:
         except BaseException:
             self.discard(name, staged)
             raise
-        raise AssertionError("an endless loop ended")
+        raise AssertionError("unreachable")
 
     def _try_commit(
         self,
@@ -376,21 +376,21 @@ class IcebergLake:
     def ranges(
         self, name: str, column: str, *, snapshot: int | None = None
     ) -> list[tuple[LakeFile, int, int]]:
-        """Every data file with the range of a column of whole numbers or times (UTC µs)."""
+        """Returns each data file with its min and max of an integer or time (UTC µs) column."""
         field = self._table(name).schema().find_field(column).field_id
         return [(file, *_range(file.data, field)) for file in self.files(name, snapshot=snapshot)]
 
     def bounds(
         self, name: str, column: str, *, snapshot: int | None = None
     ) -> list[tuple[LakeFile, bytes | None, bytes | None]]:
-        """Every data file with the bounds of a column of texts, in UTF-8; None if unknown."""
+        """Returns each data file with a string column's UTF-8 bounds, or None if unknown."""
         field = self._table(name).schema().find_field(column).field_id
         return [(file, *_bounds(file.data, field)) for file in self.files(name, snapshot=snapshot)]
 
     def null_counts(
         self, name: str, columns: Sequence[str], *, snapshot: int | None = None
     ) -> NullCounts:
-        """The nulls in some columns, from the statistics of the data files."""
+        """Counts the nulls in the given columns, using data file statistics."""
         fields = {field.name: field for field in self._table(name).schema().fields}
         files = [file.data for file in self.files(name, snapshot=snapshot)]
         counts = NullCounts(sum(file.record_count for file in files))
@@ -410,7 +410,7 @@ class IcebergLake:
         return counts
 
     def spans(self, name: str, column: str) -> list[Span]:
-        """The spans of a column, from the statistics of the data files."""
+        """Returns each data file's row count and value range for a column."""
         return [Span(file.rows, *span) for file, *span in self.ranges(name, column)]
 
     def read(
@@ -421,7 +421,7 @@ class IcebergLake:
         columns: Sequence[str] | None = None,
         where: Sequence[Condition] = (),
     ) -> pa.Table:
-        """The rows of some data files for which every condition holds."""
+        """Reads the rows that match all conditions from the given data files."""
         table = self._table(name)
         spec = spec_of(name, table)
         names = spec.checked(columns)
@@ -452,13 +452,13 @@ class IcebergLake:
         return TableInfo(spec, rows, latest.snapshot_id, digests, summary)
 
     def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
-        """The summary of a snapshot, or else of the latest."""
+        """Returns a snapshot's summary, falling back to the latest snapshot."""
         table = self._table(name)
         state = table.snapshot_by_id(snapshot) or latest_of(table.metadata)
         return {} if state is None else summary_of(state)
 
     def publisher(self, catalog: str, prefix: str) -> Publisher:
-        """Publishes the tables in a catalog of the company."""
+        """Returns a publisher that registers the tables in an external catalog."""
         return Publisher(self._heads, catalog, prefix)
 
     def tables(self) -> list[str]:
@@ -473,12 +473,12 @@ class IcebergLake:
             raise unknown_table(name, self.tables()) from None
 
 
-def _open_catalog(place: LakePlace) -> SqlCatalog:
+def _open_catalog(location: LakePlace) -> SqlCatalog:
     properties = {
-        "uri": place.database or f"sqlite:///{place.folder}/{CATALOG}?timeout=30",
-        "warehouse": place.tables,
+        "uri": location.database or f"sqlite:///{location.folder}/{CATALOG}?timeout=30",
+        "warehouse": location.tables,
         "py-io-impl": f"{LakeIO.__module__}.{LakeIO.__name__}",
-        "pool_pre_ping": str(bool(place.database)),
+        "pool_pre_ping": str(bool(location.database)),
     }
     try:
         catalog = SqlCatalog("tondo", **properties)
@@ -486,13 +486,13 @@ def _open_catalog(place: LakePlace) -> SqlCatalog:
         if database_error(error) is None:
             raise
         catalog = SqlCatalog("tondo", **properties)  # another process was creating it
-    if place.database:
+    if location.database:
         event.listen(catalog.engine, "checkout", _prepare_nothing)
     return catalog
 
 
-def _prepare_nothing(connection: Any, *about: Any) -> None:
-    """Poolers may run the next transaction in a session that others prepared statements for."""
+def _prepare_nothing(connection: Any, *args: Any) -> None:
+    """Disables prepared statements, because poolers share sessions between clients."""
     connection.prepare_threshold = None
 
 
@@ -510,10 +510,12 @@ def _bounds(data: DataFile, field: int) -> tuple[bytes | None, bytes | None]:
 
 
 def _range(data: DataFile, field: int) -> tuple[int, int]:
-    least, most = _bounds(data, field)
-    if least is None or most is None:  # other engines may leave them out
+    lower, upper = _bounds(data, field)
+    if lower is None or upper is None:  # other engines may omit them
         return -(1 << 63), (1 << 63) - 1
-    return int.from_bytes(least, "little", signed=True), int.from_bytes(most, "little", signed=True)
+    return int.from_bytes(lower, "little", signed=True), int.from_bytes(
+        upper, "little", signed=True
+    )
 
 
 def _remove(table: Table, write_ids: Sequence[str]) -> None:
@@ -524,16 +526,16 @@ def _remove(table: Table, write_ids: Sequence[str]) -> None:
 _CATALOG = (IcebergNamespaceProperties.__table__, IcebergTables.__table__)
 
 
-def copy_lake(lake: IcebergLake, place: LakePlace, report: OnStep) -> None:
-    """Replaces the tables of a place by copies of these. No process may write meanwhile."""
-    target = IcebergLake(place)
-    with telling(f"the lake at {place.tables}"), lake.keeping_files():
+def copy_lake(lake: IcebergLake, destination: LakePlace, report: OnStep) -> None:
+    """Copies a lake to ``destination``, replacing the tables there. Stop all writers first."""
+    target = IcebergLake(destination)
+    with telling(f"the lake at {destination.tables}"), lake.keeping_files():
         for name in lake.tables():
             report(name)
             folder = name.replace(".", "/")
             files, source_folder = file_system(f"{lake.place.tables}/{folder}")
-            target_files, target_folder = file_system(f"{place.tables}/{folder}")
-            if is_local(place.tables):
+            target_files, target_folder = file_system(f"{destination.tables}/{folder}")
+            if is_local(destination.tables):
                 target_files.create_dir(target_folder)
             copy_all(files, source_folder, target_files, target_folder)
         with lake._catalog.engine.connect() as source, target._catalog.engine.begin() as copy:
@@ -542,4 +544,4 @@ def copy_lake(lake: IcebergLake, place: LakePlace, report: OnStep) -> None:
                 copy.execute(delete(table))
                 if rows:
                     copy.execute(insert(table), rows)
-    IcebergLake(place)  # finds that its tables have moved, and updates their paths
+    IcebergLake(destination)  # finds that its tables have moved, and updates their paths

@@ -5,8 +5,8 @@ tell them from the leftovers of a crash only while there is no writer. A process
 excludes other rewriters, but not writers. A reader holds a lock named after its snapshot, so that
 the snapshot stays until it has no reader.
 
-The locks are files where the catalog is a file, else PostgreSQL's advisory locks. Both end with the
-process that holds them.
+A SQLite catalog uses file locks, and a PostgreSQL catalog uses advisory locks. Both are released
+when the process exits.
 """
 
 from __future__ import annotations
@@ -30,56 +30,61 @@ SET LOCAL tcp_keepalives_idle = 20;
 SET LOCAL tcp_keepalives_interval = 10;
 SET LOCAL tcp_keepalives_count = 3;
 """
-"""A lock may be held for hours, but not by a machine that lost power a minute ago."""
+"""Allows locks to be held for hours, but detects a dead client within a minute."""
 
 
 class Locks(ABC):
     """The locks of one lake."""
 
     @abstractmethod
-    def _held(self, name: str, *, alone: bool, conflict: str = "") -> AbstractContextManager[None]:
-        """Holds a lock, shared or ``alone``.
+    def _acquire(
+        self, name: str, *, exclusive: bool, conflict: str = ""
+    ) -> AbstractContextManager[None]:
+        """Acquires a shared or exclusive lock.
 
-        While another process has it, raises Conflict(conflict), or waits without ``conflict``.
+        If the lock is taken, raises Conflict(conflict), or blocks if ``conflict`` is empty.
         """
 
     @abstractmethod
-    def _free(self, names: Collection[str]) -> set[str]:
-        """The locks among these that no process holds."""
+    def _find_unlocked(self, names: Collection[str]) -> set[str]:
+        """Returns the subset of the named locks that no process holds."""
 
     def writing(self, name: str) -> AbstractContextManager[None]:
         """Prevents erasures from a table; raises Conflict during one."""
-        return self._held(name, alone=False, conflict=f"rows are being erased from {name}")
+        return self._acquire(name, exclusive=False, conflict=f"rows are being erased from {name}")
 
     def erasing(self, name: str) -> AbstractContextManager[None]:
         """Excludes all writers of a table; raises Conflict while there is one."""
-        return self._held(name, alone=True, conflict=f"another process is writing to {name}")
+        return self._acquire(name, exclusive=True, conflict=f"another process is writing to {name}")
 
     @contextmanager
     def rewriting(self, name: str, *, patient: bool = False) -> Iterator[None]:
-        """Excludes others that remove files of a table; waits if ``patient``, else Conflict."""
+        """Locks out other rewriters. If taken, waits if ``patient``, or raises Conflict."""
         conflict = "" if patient else f"another process is rewriting files of {name}"
-        with self.writing(name), self._held(f"{name}@rewriting", alone=True, conflict=conflict):
+        with (
+            self.writing(name),
+            self._acquire(f"{name}@rewriting", exclusive=True, conflict=conflict),
+        ):
             yield
 
     @contextmanager
     def reading(self, name: str, snapshot: int) -> Iterator[None]:
         """Keeps a snapshot of a table from expiring."""
-        with ExitStack() as held:
-            with self._held(f"{name}@letting-go", alone=False):
-                held.enter_context(self._held(f"{name}@{snapshot}", alone=False))
+        with ExitStack() as stack:
+            with self._acquire(f"{name}@letting-go", exclusive=False):
+                stack.enter_context(self._acquire(f"{name}@{snapshot}", exclusive=False))
             yield
 
     def relocating(self) -> AbstractContextManager[None]:
         """Held while the paths of a moved lake are updated; other processes wait to open it."""
-        return self._held("@relocating", alone=True)
+        return self._acquire("@relocating", exclusive=True)
 
     @contextmanager
     def letting_go(self, name: str, snapshots: Collection[int]) -> Iterator[frozenset[int]]:
-        """Yields those of the snapshots that have no reader; no reader can start meanwhile."""
-        with self._held(f"{name}@letting-go", alone=True):
-            named = {f"{name}@{snapshot}": snapshot for snapshot in snapshots}
-            yield frozenset(named[free] for free in self._free(named))
+        """Yields the snapshots that have no reader, and blocks new readers until exit."""
+        with self._acquire(f"{name}@letting-go", exclusive=True):
+            by_lock_name = {f"{name}@{snapshot}": snapshot for snapshot in snapshots}
+            yield frozenset(by_lock_name[free] for free in self._find_unlocked(by_lock_name))
 
 
 class FileLocks(Locks):
@@ -89,9 +94,9 @@ class FileLocks(Locks):
         self._folder = folder
 
     @contextmanager
-    def _held(self, name: str, *, alone: bool, conflict: str = "") -> Iterator[None]:
+    def _acquire(self, name: str, *, exclusive: bool, conflict: str = "") -> Iterator[None]:
         self._folder.mkdir(exist_ok=True)
-        kind = fcntl.LOCK_EX if alone else fcntl.LOCK_SH
+        kind = fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH
         descriptor = os.open(self._folder / name, os.O_RDWR | os.O_CREAT, 0o644)
         try:
             try:
@@ -102,7 +107,7 @@ class FileLocks(Locks):
         finally:
             os.close(descriptor)
 
-    def _free(self, names: Collection[str]) -> set[str]:
+    def _find_unlocked(self, names: Collection[str]) -> set[str]:
         files = {path.name for path in self._folder.iterdir()} & set(names)
         return set(names) - {name for name in files if not self._removed(name)}
 
@@ -117,7 +122,7 @@ class FileLocks(Locks):
 
 
 class DatabaseLocks(Locks):
-    """Advisory locks of PostgreSQL, each held by a transaction of its own.
+    """PostgreSQL advisory locks, each held by a separate transaction.
 
     Poolers such as PgBouncer may lend a session to others, but not within a transaction.
     """
@@ -126,8 +131,8 @@ class DatabaseLocks(Locks):
         self._engine = create_engine(uri, poolclass=NullPool)
 
     @contextmanager
-    def _held(self, name: str, *, alone: bool, conflict: str = "") -> Iterator[None]:
-        kind = f"pg_{'try_' if conflict else ''}advisory_xact_lock{'' if alone else '_shared'}"
+    def _acquire(self, name: str, *, exclusive: bool, conflict: str = "") -> Iterator[None]:
+        kind = f"pg_{'try_' if conflict else ''}advisory_xact_lock{'' if exclusive else '_shared'}"
         with self._transaction() as connection:
             connection.execute(text(_PATIENT))
             is_free = connection.execute(select(getattr(func, kind)(_number(name)))).scalar()
@@ -135,7 +140,7 @@ class DatabaseLocks(Locks):
                 raise _conflict(conflict)
             yield
 
-    def _free(self, names: Collection[str]) -> set[str]:
+    def _find_unlocked(self, names: Collection[str]) -> set[str]:
         numbers = {_number(name): name for name in names}
         query = text(
             "SELECT number FROM unnest(CAST(:numbers AS bigint[])) AS number WHERE CASE"
@@ -156,7 +161,7 @@ class DatabaseLocks(Locks):
 
 
 def _number(name: str) -> int:
-    """PostgreSQL's locks have numbers, not names."""
+    """Hashes a lock name to the integer id that PostgreSQL requires."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big", signed=True)
 
 

@@ -1,7 +1,7 @@
-"""A table's metadata and its JSON, of which only what is new is parsed or written.
+"""Parses and serializes table metadata incrementally.
 
-A metadata file lists every snapshot that is kept, and each commit writes a new file. Usually the
-lists only grow at their end, so that their beginning is taken from the file before.
+A metadata file lists every retained snapshot, and each commit writes a new file. The lists are
+usually only appended to, so their prefix is reused from the previous file.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ class Listed:
     text: bytes = b""
     digests: frozenset[str] = frozenset()
 
-    def more(self, items: list[Any], text: bytes) -> Listed:
-        """This list with other items after its own."""
+    def extend(self, items: list[Any], text: bytes) -> Listed:
+        """Returns a copy of this list with ``items`` appended."""
         summaries = (summary_of(item) for item in items if isinstance(item, IcebergSnapshot))
         digests = {digest for summary in summaries for digest in digests_of(summary)}
         whole = b",".join(filter(None, [self.text, text]))
@@ -61,27 +61,27 @@ class StoredMetadata:
 
     @classmethod
     def parse(cls, content: bytes, earlier: Lists) -> StoredMetadata:
-        """Parses a metadata file; ``earlier`` are the lists of one before it."""
-        begun = {}
-        for name, listed in earlier.items():
-            head, opening, tail = content.partition(_opening(name) + listed.text)
+        """Parses a metadata file, reusing the ``earlier`` lists from a previous file."""
+        prefixes = {}
+        for name, cached in earlier.items():
+            head, opening, tail = content.partition(_opening(name) + cached.text)
             if opening:
-                begun[name] = listed
+                prefixes[name] = cached
                 content = head + _opening(name) + tail.removeprefix(b",")
         data = orjson.loads(content)
         metadata = TableMetadataUtil.parse_obj(data)
         lists = {
-            name: begun.get(name, NO_LISTS[name]).more(
+            name: prefixes.get(name, NO_LISTS[name]).extend(
                 getattr(metadata, attribute), orjson.dumps(data.get(name, []))[1:-1]
             )
             for name, attribute in _LONG.items()
         }
-        whole = {_LONG[name]: listed.items for name, listed in lists.items()}
-        return cls(metadata.model_copy(update=whole), lists)
+        full_lists = {_LONG[name]: cached.items for name, cached in lists.items()}
+        return cls(metadata.model_copy(update=full_lists), lists)
 
     @classmethod
     def of(cls, metadata: TableMetadata, earlier: Lists) -> StoredMetadata:
-        """Metadata that is not written yet."""
+        """Prepares new metadata for writing, reusing the ``earlier`` lists."""
         return cls(metadata, dict(_grown(metadata, earlier)))
 
     def content(self) -> Iterator[bytes]:
@@ -100,21 +100,21 @@ class StoredMetadata:
 
     @cached_property
     def history(self) -> History:
-        """The snapshots that are kept, without the name of their table."""
+        """The retained snapshots. The table name is left empty."""
         return history_of(self.metadata)
 
 
 def _grown(metadata: TableMetadata, earlier: Lists) -> Iterator[tuple[str, Listed]]:
     for name, attribute in _LONG.items():
-        items, begun = getattr(metadata, attribute), earlier[name]
-        if items[: len(begun.items)] != begun.items:
-            begun = NO_LISTS[name]
-        new = items[len(begun.items) :]
-        yield name, begun.more(new, b",".join(item.model_dump_json().encode() for item in new))
+        items, prefix = getattr(metadata, attribute), earlier[name]
+        if items[: len(prefix.items)] != prefix.items:
+            prefix = NO_LISTS[name]
+        new = items[len(prefix.items) :]
+        yield name, prefix.extend(new, b",".join(item.model_dump_json().encode() for item in new))
 
 
 def _opening(name: str) -> bytes:
-    # In strings, quotation marks have a backslash before them, so this is always the list.
+    # Quotes inside JSON strings are escaped, so this can only match the list itself.
     return f'"{name}":['.encode()
 
 
@@ -129,16 +129,19 @@ def summary_of(snapshot: IcebergSnapshot | None) -> dict[str, str]:
 
 
 def history_of(metadata: TableMetadata) -> History:
-    """The snapshots that are kept, without the name of their table."""
+    """Returns the retained snapshots. The table name is left empty."""
     tags: dict[int, list[str]] = {}
     for tag, ref in metadata.refs.items():
         if ref.snapshot_ref_type == SnapshotRefType.TAG:
             tags.setdefault(ref.snapshot_id, []).append(tag)
     snapshots = [
         snapshot_of(
-            one.snapshot_id, one.timestamp_ms, summary_of(one), tags.get(one.snapshot_id, ())
+            snapshot.snapshot_id,
+            snapshot.timestamp_ms,
+            summary_of(snapshot),
+            tags.get(snapshot.snapshot_id, ()),
         )
-        for one in metadata.snapshots
+        for snapshot in metadata.snapshots
     ]
     return History.of("", snapshots, past_of(metadata))
 
@@ -146,7 +149,7 @@ def history_of(metadata: TableMetadata) -> History:
 def snapshot_of(
     id: int, timestamp_ms: int, summary: Mapping[str, str], tags: Iterable[str] = ()
 ) -> Snapshot:
-    """Converts the fields of one of Iceberg's snapshots."""
+    """Builds a ``Snapshot`` from the fields of an Iceberg snapshot."""
     return Snapshot(
         id=id,
         at=int(summary.get(AT, timestamp_ms * 1_000)),
@@ -163,7 +166,7 @@ def snapshot_of(
 
 
 def past_of(metadata: TableMetadata) -> Past:
-    """What the table records about removed snapshots."""
+    """Returns the table's record of expired snapshots."""
     return past_in(metadata.properties)
 
 
@@ -178,7 +181,7 @@ def past_in(properties: Mapping[str, str]) -> Past:
 
 
 def written(past: Past) -> str:
-    """The table's property for a past."""
+    """Serializes the record of expired snapshots as a table property."""
     until = {str(id): end for id, end in past.until.items()}
     data = {"begun": past.begun, "until": until, "digests": sorted(past.digests)}
     return orjson.dumps(data).decode()

@@ -1,8 +1,8 @@
-"""Lists the lake's tables in a catalog of the company, where its other tools find them.
+"""Publishes the lake's tables to an external catalog, so that other tools can find them.
 
-The lake's own catalog decides what a table has: commits need not wait for another server, and an
-erasure reaches every snapshot. The company's catalog follows by ordinary updates of metadata, which
-refer to the same data files.
+The lake's own catalog is the source of truth, so commits do not wait for another server and an
+erasure reaches every snapshot. The external catalog is kept in sync by ordinary metadata updates
+that refer to the same data files.
 """
 
 from __future__ import annotations
@@ -50,16 +50,16 @@ _PROPERTIES = {
     "write.metadata.previous-versions-max": "1",
 }
 SNAPSHOTS = 100
-"""So many of the latest snapshots are published, and all with tags."""
+"""The number of recent snapshots to publish, in addition to all tagged ones."""
 _GIVE_UP = 3
-"""After so many failures in a row, the catalog is taken to be down."""
+"""The catalog is considered down after this many consecutive failures."""
 
 
 class Publisher:
-    """Publishes each table again when it has changed.
+    """Republishes each table when it changes.
 
-    ``catalog`` is the name of one that PyIceberg is configured for. There, ``prefix`` comes before
-    the names of the tables.
+    ``catalog`` is a catalog name from the PyIceberg configuration. ``prefix`` is prepended to the
+    published table names.
     """
 
     def __init__(self, heads: Heads, catalog: str, prefix: str) -> None:
@@ -70,7 +70,7 @@ class Publisher:
         self.problems: dict[str, FeatureError] = {}
 
     def name(self, table: str) -> str:
-        """What a table is called in the catalog."""
+        """Returns a table's name in the external catalog."""
         return f"{self._prefix}{table}"
 
     def run(self) -> list[str]:
@@ -80,18 +80,18 @@ class Publisher:
         """
         locations = self._heads.locations()
         self.problems = {name: e for name, e in self.problems.items() if name in locations}
-        changed = [name for name, place in locations.items() if self._published.get(name) != place]
+        changed = [name for name, path in locations.items() if self._published.get(name) != path]
         if not changed:
             return []
         try:
-            with _telling(f"the catalog {self._catalog} does not answer"):
+            with _telling(f"the catalog {self._catalog} is not responding"):
                 catalog = catalog_called(self._catalog)
         except FeatureError as error:
             self.problems |= dict.fromkeys(changed, error)
             return []
         updated, failed = list[str](), 0
         # Tables that failed before come last, so that they cannot keep others waiting.
-        for name in sorted(changed, key=lambda one: (one in self.problems, one)):
+        for name in sorted(changed, key=lambda table: (table in self.problems, table)):
             try:
                 if self._publish(name, catalog):
                     updated.append(name)
@@ -107,7 +107,7 @@ class Publisher:
 
     def _publish(self, name: str, catalog: Catalog) -> bool:
         public_name = self.name(name)
-        with _telling(f"the catalog {self._catalog} did not take {public_name}"):
+        with _telling(f"the catalog {self._catalog} did not accept {public_name}"):
             # Another process publishes it too, or has removed a file meanwhile.
             with suppress(CommitFailedException, FileNotFoundError):
                 return publish(self._heads.load(name), catalog, public_name)
@@ -116,18 +116,18 @@ class Publisher:
 
 @contextmanager
 def _telling(what: str) -> Iterator[None]:
-    """Raises all errors as Tondo's own; each kind of catalog has others."""
+    """Converts catalog-specific exceptions to Unavailable."""
     try:
         yield
     except FeatureError:
         raise
     except Exception as error:
-        why = str(error).partition("\n")[0] or type(error).__name__
-        raise Unavailable(f"{what}: {why}", HINT) from error
+        reason = str(error).partition("\n")[0] or type(error).__name__
+        raise Unavailable(f"{what}: {reason}", HINT) from error
 
 
 def publish(table: Table, catalog: Catalog, name: str) -> bool:
-    """Gives a catalog's table the state of one of the lake; returns whether it had another one.
+    """Syncs a lake table to a catalog, and returns whether anything changed.
 
     Raises Conflict if the catalog has a table of this name that is not the lake's.
     """
@@ -136,50 +136,58 @@ def publish(table: Table, catalog: Catalog, name: str) -> bool:
     try:
         published = catalog.load_table(name)
     except NoSuchTableError:
-        copies.write(_among(table.metadata.snapshots, {one.snapshot_id for one in new.snapshots}))
+        copies.write(
+            _among(table.metadata.snapshots, {snapshot.snapshot_id for snapshot in new.snapshots})
+        )
         _register(new, table.io, catalog, name)
         return True
     if published.metadata.table_uuid != new.table_uuid:
-        what = f"the catalog has another table called {name}"
+        what = f"the catalog already has another table named {name}"
         raise Conflict(what, "Drop or rename it there, or set another lake.catalog_prefix.")
-    needed = tuple(updates(published.metadata, new))
-    if needed:
-        lists = {one.manifest_list for one in published.snapshots()}
-        added = (each.snapshot for each in needed if isinstance(each, AddSnapshotUpdate))
-        added_ids = {one.snapshot_id for one in added if one.manifest_list not in lists}
+    changes = tuple(updates(published.metadata, new))
+    if changes:
+        lists = {snapshot.manifest_list for snapshot in published.snapshots()}
+        added = (each.snapshot for each in changes if isinstance(each, AddSnapshotUpdate))
+        added_ids = {
+            snapshot.snapshot_id for snapshot in added if snapshot.manifest_list not in lists
+        }
         latest = published.current_snapshot()
         copies.write(_among(table.metadata.snapshots, added_ids), latest)
         current = latest.snapshot_id if latest else None
         unchanged = AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=current)
-        catalog.commit_table(published, (AssertTableUUID(uuid=new.table_uuid), unchanged), needed)
-    return bool(needed)
+        catalog.commit_table(published, (AssertTableUUID(uuid=new.table_uuid), unchanged), changes)
+    return bool(changes)
 
 
 def _among(snapshots: Iterable[Snapshot], ids: Collection[int]) -> list[Snapshot]:
-    return [one for one in snapshots if one.snapshot_id in ids]
+    return [snapshot for snapshot in snapshots if snapshot.snapshot_id in ids]
 
 
 def _public_metadata(metadata: TableMetadata, copies: Copies) -> TableMetadata:
     """The metadata for other tools, which read all of it for each query."""
     properties = {name: value for name, value in metadata.properties.items() if name != PAST}
     tagged = {ref.snapshot_id for ref in metadata.refs.values()}
-    older = (one for one in metadata.snapshots[:-SNAPSHOTS] if one.snapshot_id in tagged)
+    older = (
+        snapshot for snapshot in metadata.snapshots[:-SNAPSHOTS] if snapshot.snapshot_id in tagged
+    )
     latest = metadata.snapshots[-SNAPSHOTS:]
-    snapshots = [_named(copies.snapshot(one)) for one in (*older, *latest)]
-    ids = {one.snapshot_id for one in snapshots}
+    snapshots = [_named(copies.snapshot(snapshot)) for snapshot in (*older, *latest)]
+    ids = {snapshot.snapshot_id for snapshot in snapshots}
     return metadata.model_copy(
         update={
             "location": copies.location,
             "properties": properties | _PROPERTIES,
             "snapshots": snapshots,
-            "snapshot_log": [one for one in metadata.snapshot_log if one.snapshot_id in ids],
+            "snapshot_log": [
+                snapshot for snapshot in metadata.snapshot_log if snapshot.snapshot_id in ids
+            ],
             "metadata_log": [],
         }
     )
 
 
 def _named(snapshot: Snapshot) -> Snapshot:
-    """Names a compaction as other tools do, which skip it when they follow new rows."""
+    """Marks a compaction as a REPLACE operation, so that incremental readers skip it."""
     summary = summary_of(snapshot)
     if summary.get(KIND) != COMPACT:
         return snapshot
@@ -194,14 +202,14 @@ def _register(metadata: TableMetadata, io: FileIO, catalog: Catalog, name: str) 
         catalog.create_namespace_if_not_exists(name.rpartition(".")[0])
         catalog.register_table(name, location)
     except Exception:
-        with suppress(Exception):  # if it does not answer, it may have the table
+        with suppress(Exception):  # an unresponsive catalog may still have registered it
             if not catalog.table_exists(name):
                 remove([location])
         raise
 
 
 def updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
-    """The updates after which a table has the columns, snapshots and properties of another."""
+    """Yields the schema, snapshot and property updates that turn ``old`` into ``new``."""
     if old.location != new.location:
         yield SetLocationUpdate(location=new.location)
     known_schemas = {schema.schema_id for schema in old.schemas}
@@ -218,29 +226,36 @@ def updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
 
 
 def _snapshots(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
-    """Replaces snapshots that were erased from, which keep their ids but not their files.
+    """Yields snapshot updates. After an erasure, snapshots have the same ids but new files.
 
-    The snapshot that is added last gives the table its last sequence number, and other tools refuse
-    a table with a higher one. So the newest is added last, again if it is there.
+    The last snapshot added sets the table's last sequence number, and other tools reject a table
+    that has a snapshot with a higher one. The newest snapshot is therefore added, or re-added,
+    last.
     """
-    contents = {one.snapshot_id: _content(one) for one in new.snapshots}
-    left = {
-        one.snapshot_id for one in old.snapshots if contents.get(one.snapshot_id) == _content(one)
+    contents = {snapshot.snapshot_id: _content(snapshot) for snapshot in new.snapshots}
+    retained = {
+        snapshot.snapshot_id
+        for snapshot in old.snapshots
+        if contents.get(snapshot.snapshot_id) == _content(snapshot)
     }
     newest = max(new.snapshots, key=_number, default=None)
-    if newest and (contents.keys() - left or old.last_sequence_number < _number(newest)):
-        left.discard(newest.snapshot_id)
-    gone = [one.snapshot_id for one in old.snapshots if one.snapshot_id not in left]
-    if gone:
-        yield RemoveSnapshotsUpdate(snapshot_ids=gone)
+    if newest and (contents.keys() - retained or old.last_sequence_number < _number(newest)):
+        retained.discard(newest.snapshot_id)
+    removed = [
+        snapshot.snapshot_id for snapshot in old.snapshots if snapshot.snapshot_id not in retained
+    ]
+    if removed:
+        yield RemoveSnapshotsUpdate(snapshot_ids=removed)
     last = old.last_sequence_number
-    for one in sorted(new.snapshots, key=_number):
-        if one.snapshot_id not in left:
+    for snapshot in sorted(new.snapshots, key=_number):
+        if snapshot.snapshot_id not in retained:
             # Only a snapshot without a parent may be older than the last one.
-            parent = one.parent_snapshot_id if one.sequence_number > last else None
-            yield AddSnapshotUpdate(snapshot=one.model_copy(update={"parent_snapshot_id": parent}))
-            last = one.sequence_number
-    refs = {name: ref for name, ref in old.refs.items() if ref.snapshot_id in left}
+            parent = snapshot.parent_snapshot_id if snapshot.sequence_number > last else None
+            yield AddSnapshotUpdate(
+                snapshot=snapshot.model_copy(update={"parent_snapshot_id": parent})
+            )
+            last = snapshot.sequence_number
+    refs = {name: ref for name, ref in old.refs.items() if ref.snapshot_id in retained}
     yield from (RemoveSnapshotRefUpdate(ref_name=name) for name in refs.keys() - new.refs.keys())
     for name, ref in new.refs.items():
         if refs.get(name) != ref:
@@ -248,7 +263,7 @@ def _snapshots(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
 
 
 def _content(snapshot: Snapshot) -> tuple[str, Operation | None]:
-    """What is compared; earlier versions of Tondo gave compactions another operation."""
+    """Returns the fields to compare. Older Tondo versions used another compaction operation."""
     return snapshot.manifest_list, snapshot.summary.operation if snapshot.summary else None
 
 

@@ -36,18 +36,20 @@ from tondo.features.system.storage import replace_object
 First = Callable[[str], None]
 
 
-def relocate(place: LakePlace, catalog: Engine, locks: Locks, first: First) -> None:
-    """Updates the paths of a lake whose catalog records another location; else does nothing.
+def relocate(lake_location: LakePlace, catalog: Engine, locks: Locks, on_moved: First) -> None:
+    """Updates a lake's paths if its catalog records a different location.
 
-    ``first`` is called with each former location, while the catalog still has it.
+    ``on_moved`` is called with each former location, while the catalog still has it.
     Raises DamagedData if files are missing.
     """
-    if not former_of(place, _recorded(catalog)):
+    if not former_of(lake_location, _recorded(catalog)):
         return
     with locks.relocating():
-        for former in former_of(place, _recorded(catalog)):  # another process may have been faster
-            first(former)
-        _relocate_tables(place, catalog)
+        for former in former_of(
+            lake_location, _recorded(catalog)
+        ):  # another process may have been faster
+            on_moved(former)
+        _relocate_tables(lake_location, catalog)
 
 
 def _recorded(catalog: Engine) -> list[str]:
@@ -55,13 +57,13 @@ def _recorded(catalog: Engine) -> list[str]:
         return list(connection.execute(select(IcebergTables.metadata_location)).scalars())
 
 
-def _relocate_tables(place: LakePlace, catalog: Engine) -> None:
-    remove(files_below(f"{place.tables}/{FOLDER}"))  # they are copied again
+def _relocate_tables(lake_location: LakePlace, catalog: Engine) -> None:
+    remove(files_below(f"{lake_location.tables}/{FOLDER}"))  # they are copied again
     moves = {}
     for location in _recorded(catalog):
-        former = former_place(place, location)
+        former = former_place(lake_location, location)
         if former is not None:
-            move = _Move(former, place.tables)
+            move = _Move(former, lake_location.tables)
             moves[location] = move.location(location)
             move.table(moves[location])
     with catalog.begin() as connection:
@@ -74,7 +76,7 @@ def _relocate_tables(place: LakePlace, catalog: Engine) -> None:
 
 
 class _Move:
-    """Moves tables from the former place to the present one; leaves other locations as they are."""
+    """Rewrites paths under the lake's old location. Other paths are unchanged."""
 
     def __init__(self, former: str, present: str) -> None:
         self._former = f"{former}/"
@@ -83,13 +85,13 @@ class _Move:
         self._lengths: dict[str, int] = {}
 
     def location(self, recorded: str) -> str:
-        """The present location of a file."""
+        """Maps a recorded file location to the current one."""
         if recorded.startswith(self._former) and not recorded.startswith(self._present):
             return self._present + recorded.removeprefix(self._former)
         return recorded
 
     def _everywhere(self, data: Any) -> Any:
-        """Moves every location in JSON data."""
+        """Recursively rewrites every location in JSON data."""
         if isinstance(data, dict):
             return {name: self._everywhere(value) for name, value in data.items()}
         if isinstance(data, list):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from tondo.features.offline.iceberg.lake import IcebergLake
 
 SMALL = 32 << 20
-"""Bytes from which on a file is left as it is, and the most that is merged into one."""
+"""The maximum size of a merged file, in bytes. Files this large are not compacted."""
 COMPACT = "compact"
 """The kind of a snapshot that has the same rows as the one before."""
 _LEAST = 64 << 10
@@ -76,7 +76,7 @@ def compacted(lake: IcebergLake, name: str, report: OnStep) -> Compacted:
 
 
 def small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
-    """Groups of files of one bucket to be merged, each into one.
+    """Groups each bucket's small files. Each group is merged into one file.
 
     A file is merged with smaller ones only if together they have at least a quarter of its size. So
     a row is rewritten only a few times, however often files are added.
@@ -91,7 +91,7 @@ def small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
 
 
 def _worthwhile(files: Sequence[DataFile]) -> int:
-    """How many of the files, smallest first, are worth merging into one."""
+    """Counts the files, smallest first, that are worth merging."""
     worthwhile = total = 0
     for count, file in enumerate(files, 1):
         if total + _size(file) > SMALL:
@@ -107,7 +107,7 @@ def _size(file: DataFile) -> int:
 
 
 def _bucket(file: DataFile) -> int:
-    """Null keys have no bucket."""
+    """Returns a file's bucket, or -1 for null keys."""
     bucket = file.partition[0] if len(file.partition) else None
     return -1 if bucket is None else int(bucket)
 

@@ -25,7 +25,7 @@ _TRIES = 20
 
 
 def expire(
-    heads: Heads, locks: Locks, name: str, verdict: Verdict, unfinished: int, report: OnStep
+    heads: Heads, locks: Locks, name: str, verdict: Verdict, orphan_cutoff: int, report: OnStep
 ) -> Freed:
     """Sets a table's tags, expires snapshots that have no reader, and removes their files."""
     table = heads.load(name)
@@ -35,42 +35,42 @@ def expire(
     copies = Copies(table.io, table.location())
     copied = copies.files()
     before = known_files(heads.load(name))
-    gone: frozenset[int] = frozenset()
+    expired_ids: frozenset[int] = frozenset()
     if verdict:
-        with locks.letting_go(name, verdict.gone) as gone:
-            _change(heads, name, verdict, gone, report)
+        with locks.letting_go(name, verdict.gone) as expired_ids:
+            _change(heads, name, verdict, expired_ids, report)
     report("sweep")
     needed = known_files(heads.load(name))
     copies.remove(copied, needed)
     unneeded = {
         location: file.size
         for location, file in files.items()
-        if location not in needed and (location in before or file.mtime_ns // 1_000 < unfinished)
+        if location not in needed and (location in before or file.mtime_ns // 1_000 < orphan_cutoff)
     }
     remove(unneeded)
-    return Freed(len(gone), len(unneeded), sum(unneeded.values()))
+    return Freed(len(expired_ids), len(unneeded), sum(unneeded.values()))
 
 
 def _change(
-    heads: Heads, name: str, verdict: Verdict, gone: Collection[int], report: OnStep
+    heads: Heads, name: str, verdict: Verdict, expired_ids: Collection[int], report: OnStep
 ) -> None:
     """Writes metadata without the snapshots; retries if another process commits meanwhile."""
 
-    def ready(location: str) -> None:
+    def before_commit(location: str) -> None:
         sync([location])
         report("commit")
 
     for attempt in range(_TRIES):
         table = heads.load(name)
         try:
-            heads.commit(table, _without(table.metadata, verdict, gone), ready)
+            heads.commit(table, _without(table.metadata, verdict, expired_ids), before_commit)
             return
         except CommitFailedException:
             if attempt == _TRIES - 1:
                 raise
 
 
-def _without(old: TableMetadata, verdict: Verdict, gone: Collection[int]) -> TableMetadata:
+def _without(old: TableMetadata, verdict: Verdict, expired_ids: Collection[int]) -> TableMetadata:
     ids = {snapshot.snapshot_id for snapshot in old.snapshots}
     tags = {
         tag: SnapshotRef(snapshot_id=id, snapshot_ref_type=SnapshotRefType.TAG)
@@ -79,19 +79,21 @@ def _without(old: TableMetadata, verdict: Verdict, gone: Collection[int]) -> Tab
     }
     refs = {tag: ref for tag, ref in old.refs.items() if tag not in verdict.untag} | tags
     past = past_of(old)
-    if leaving := [one for one in old.snapshots if one.snapshot_id in gone]:
-        digests = (digest for one in leaving for digest in digests_of(summary_of(one)))
-        past = past.after(history_of(old).snapshots, gone, digests)
+    if expired := [entry for entry in old.snapshots if entry.snapshot_id in expired_ids]:
+        digests = (digest for entry in expired for digest in digests_of(summary_of(entry)))
+        past = past.after(history_of(old).snapshots, expired_ids, digests)
     return old.model_copy(
         update={
             "snapshots": [
-                one.model_copy(update={"parent_snapshot_id": None})
-                if one.parent_snapshot_id in gone
-                else one
-                for one in old.snapshots
-                if one.snapshot_id not in gone
+                entry.model_copy(update={"parent_snapshot_id": None})
+                if entry.parent_snapshot_id in expired_ids
+                else entry
+                for entry in old.snapshots
+                if entry.snapshot_id not in expired_ids
             ],
-            "snapshot_log": [one for one in old.snapshot_log if one.snapshot_id not in gone],
+            "snapshot_log": [
+                entry for entry in old.snapshot_log if entry.snapshot_id not in expired_ids
+            ],
             "refs": refs,
             "properties": {**old.properties, PAST: written(past)},
         }

@@ -43,7 +43,7 @@ _PUSHED = {
 
 
 def iceberg_schema(table: TableSpec) -> Schema:
-    """The columns of a table, numbered from 1."""
+    """Returns a table's Iceberg schema, with field ids starting at 1."""
     return assign_fresh_schema_ids(_pyarrow_to_schema_without_ids(table.schema))
 
 
@@ -90,7 +90,7 @@ def spec_of(name: str, table: Table) -> TableSpec:
 
 
 def as_stored(table: TableSpec) -> TableSpec:
-    """The layout with the types that its columns are read back in, such as string for any text."""
+    """Returns the spec with the types that Iceberg reads back, such as string for large_string."""
     return replace(table, schema=_arrow_schema(iceberg_schema(table)))
 
 
@@ -100,7 +100,7 @@ def _arrow_schema(schema: Schema) -> pa.Schema:
 
 
 def _plain(kind: pa.DataType) -> pa.DataType:
-    """The type as Tondo writes it: 32-bit offsets, Arrow's own names for the parts of lists."""
+    """Normalizes a type to 32-bit offsets and Arrow's default list field names."""
     if pa.types.is_large_string(kind):
         return pa.string()
     if pa.types.is_large_binary(kind):
@@ -122,7 +122,7 @@ def iceberg_bucket(values: pa.Array, buckets: int) -> pa.Array:
 
 
 def bucketed(spec: TableSpec, rows: pa.Table) -> Iterator[pa.Table]:
-    """The rows in the order of the table's files, one part per bucket."""
+    """Yields one table per bucket, in the table's sort order."""
     if spec.bucket_by is None:
         keys = [(name, "ascending") for name in spec.sort_by]
         yield from [rows.sort_by(keys) if keys else rows] if rows.num_rows else []
@@ -133,9 +133,9 @@ def bucketed(spec: TableSpec, rows: pa.Table) -> Iterator[pa.Table]:
     ordered = rows.select(spec.sort_by).add_column(0, "__bucket", bucket)
     order = pc.sort_indices(ordered, sort_keys=[(name, "ascending") for name in names])
     cuts = np.searchsorted(bucket.take(order).to_numpy(), np.arange(-1, spec.buckets + 1))
-    for first, end in itertools.pairwise(cuts.tolist()):
-        if end > first:
-            yield rows.take(order.slice(first, end - first))
+    for start, end in itertools.pairwise(cuts.tolist()):
+        if end > start:
+            yield rows.take(order.slice(start, end - start))
 
 
 def pushed(where: Sequence[Condition]) -> BooleanExpression:
