@@ -22,7 +22,7 @@ __all__ = [
     "SlotStatus",
 ]
 
-if not TYPE_CHECKING:  # which would take every name for one of these
+if not TYPE_CHECKING:  # a type checker would otherwise accept any attribute name
     __getattr__, __dir__ = names_of(
         "tondo.serving",
         {

@@ -26,13 +26,13 @@ from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 from tondo.training.package.scoring import score_table
 
 ADDED = (PREDICTION, "model_family", "model_version", "model_digest", "run")
-"""The columns that are added to the rows. Models of classes also add the most probable one."""
+"""The columns added to the input rows. Classifiers also add the most probable class."""
 _log = logging.getLogger("tondo.serving")
 
 
 @dataclass(frozen=True, slots=True)
 class BatchModel:
-    """The model and the name of the run; ``find`` returns the folder of a package by its digest."""
+    """The model used by a batch run. ``find`` maps a digest to its package directory."""
 
     family: str
     version: int
@@ -52,10 +52,10 @@ class _Part:
 
 
 def check_columns(spine: Sequence[str], answer: Answer) -> None:
-    """Raises BadInput if the rows already have a column with the name of an added one."""
+    """Raises BadInput if an input column has the same name as an output column."""
     for name in (*ADDED, *([PREDICTED_CLASS] if answer.kind == "classes" else [])):
         if name in spine:
-            raise BadInput(f"the rows already have a column {name!r}", "Rename it.")
+            raise BadInput(f"the rows already have a column {name!r}", "Rename the column.")
 
 
 def predict_file(model: BatchModel, joined: Place, out: Path, scratch: Place, run: Runner) -> int:
@@ -77,19 +77,19 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     package, runtime = _opened(model.find(model.digest), model.digest)
     name = f"{model.family}:{model.version}"
     scores = score_table(name, package, runtime, table)
-    if why := package.manifest.answer.why_invalid(scores):
+    if problem := package.manifest.answer.why_invalid(scores):
         raise DamagedData(
-            f"{name} failed: {why}",
+            f"{name} failed: {problem}",
             "Look for rows with missing or extreme values, or train a version that handles them.",
         )
     if not (is_finite := np.isfinite(scores)).all():
         count = np.count_nonzero(~is_finite.reshape(len(scores), -1).all(axis=1))
-        _log.warning("%s answered NaN or infinity for %d of %d rows", name, count, len(scores))
-    answers = package.manifest.answer.columns(scores)
+        _log.warning("%s predicted NaN or infinity for %d of %d rows", name, count, len(scores))
+    predictions = package.manifest.answer.columns(scores)
     rows = table.drop_columns([output.column for output in package.plan.outputs])
     origin = (model.family, model.version, model.digest, model.run)
-    about = {n: pa.repeat(v, table.num_rows) for n, v in zip(ADDED[1:], origin, strict=True)}
-    for name, column in {**answers, **about}.items():
+    provenance = {n: pa.repeat(v, table.num_rows) for n, v in zip(ADDED[1:], origin, strict=True)}
+    for name, column in {**predictions, **provenance}.items():
         rows = rows.append_column(name, column)
     return rows
 
@@ -101,8 +101,8 @@ def _predict_part(part: _Part) -> str:
     return part.out
 
 
-def _opened_rows(place: Place) -> pq.ParquetFile:
-    files, path = file_system(str(place))
+def _opened_rows(location: Place) -> pq.ParquetFile:
+    files, path = file_system(str(location))
     return pq.ParquetFile(path, filesystem=files, pre_buffer=False)
 
 

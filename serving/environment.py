@@ -42,10 +42,10 @@ SEVERAL_NODES: Mapping[str, str] = {
     "RAY_health_check_period_ms": "1000",
     "RAY_health_check_timeout_ms": "2000",
     "RAY_health_check_failure_threshold": "5",
-    # So is a task that was running there. Ray allows one look a minute.
+    # So is a task that was running there. Ray allows one keepalive ping a minute.
     "RAY_grpc_client_keepalive_time_ms": "60000",
     "RAY_grpc_client_keepalive_timeout_ms": "20000",
-    # How long the other nodes go on without the head, until a new machine replaces it.
+    # How long the other nodes keep running without the head, until a new machine replaces it.
     "RAY_gcs_rpc_server_reconnect_timeout_s": "3600",
 }
 """More variables for clusters of several machines."""
@@ -54,7 +54,7 @@ SEVERAL_NODES: Mapping[str, str] = {
 def observes_haproxy(environ: Mapping[str, str]) -> bool:
     """Whether a cluster with these variables counts requests at HAProxy.
 
-    One that an earlier release started does not, until Ray is started again.
+    A cluster started by an earlier release does not, until Ray is restarted.
     """
     return environ.get(_CALLBACK) == _ALWAYS[_CALLBACK]
 

@@ -14,7 +14,7 @@ from tondo.features.errors import (
 
 
 class ServingError(TondoError):
-    """Base class of these errors."""
+    """Base class for errors of the prediction service."""
 
 
 class UnknownModel(ServingError, NotFound):
@@ -57,7 +57,7 @@ class Overloaded(ServingError, Unavailable):
 
 
 class OverItsShare(Overloaded):
-    """One model has as many requests in flight as it may have."""
+    """A model has reached its limit of in-flight requests."""
 
 
 class TooLargeForQuota(TooLarge, QuotaExceeded):
@@ -65,7 +65,7 @@ class TooLargeForQuota(TooLarge, QuotaExceeded):
 
 
 class OverQuota(ServingError, QuotaExceeded):
-    """The project's quota has no room for the request, but may have after ``retry_after_s``."""
+    """The project's quota is exhausted. A retry may succeed after ``retry_after_s``."""
 
     def __init__(self, what: str, hint: str = "", retry_after_s: int = 1) -> None:
         super().__init__(what, hint)

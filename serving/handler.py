@@ -1,4 +1,4 @@
-"""Handles requests in the same way for all interfaces: key, admission, answer, errors and counts.
+"""Request handling shared by all interfaces: authentication, admission, errors and metrics.
 
 Each interface converts what it receives to a ``Call``, and the reply or the error back.
 """
@@ -42,7 +42,7 @@ _log = logging.getLogger("tondo.serving")
 
 
 class RequestHandler:
-    """Checks, admits and answers the requests of a replica, and counts how they end.
+    """Authenticates, admits and serves a replica's requests, and counts their outcomes.
 
     ``refusals`` takes refused requests for the audit log, if it is set. While ``is_stopping``, new
     requests are answered with 503.
@@ -57,7 +57,7 @@ class RequestHandler:
         self.is_stopping = False
 
     def handle_at_once(self, call: Call) -> Any:
-        """Answers a short request that is complete. Raises NotLoaded if it has to wait."""
+        """Serves a short, fully received request inline. Raises NotLoaded if it must wait."""
         with Counted(self, call):
             if self.is_stopping:
                 raise _stopping()
@@ -92,7 +92,7 @@ class RequestHandler:
             return await (body.watched(reply, admitted) if body and admitted.is_long else reply)
 
     def check_key(self, call: Call) -> None:
-        """Raises Unauthorized or Forbidden."""
+        """Checks the request's API key. Raises Unauthorized or Forbidden."""
         if isinstance(self.keys, OpenAccess):
             refuse_other_names(call.headers.get(b"host", b""))
         refuse_strangers(self.keys, call.headers.get(b"authorization", b""), call.path)
@@ -111,8 +111,8 @@ class RequestHandler:
             # The original may have the names of models that are not for this key.
             error.hint = "Check the name, or ask its owner to run: tondo status"
         if not isinstance(error, TondoError):
-            about = {"path": call.path, "status": status, **self._asked(call)}
-            _log.error("request failed", exc_info=error, extra=about)
+            context = {"path": call.path, "status": status, **self._asked(call)}
+            _log.error("request failed", exc_info=error, extra=context)
         if status in (429, 503, 504):
             self.metrics.count("tondo_refused_total", reason=type(error).__name__)
         if is_our_fault and not call.operation.is_cheap:
@@ -120,18 +120,18 @@ class RequestHandler:
         return status
 
     def _asked(self, call: Call) -> dict[str, object]:
-        """What helps to find the cause: the version, and the fields without their values."""
+        """Returns context for an error log: the model version and the request's field names."""
         name = subject_of(call.path).partition("/")[2]
         model = self.predictor.loaded.models.get(name)
-        about = {"operation": call.operation.name.removeprefix("grpc_")}
-        return about | {
+        context = {"operation": call.operation.name.removeprefix("grpc_")}
+        return context | {
             **({"model": f"{name}, version {model.version}"} if model else {}),
             **({"fields": fields} if (fields := fields_in(call.body)) else {}),
         }
 
 
 def _stopping() -> Unavailable:
-    return Unavailable("the platform is shutting down", "Send the request again once it is up.")
+    return Unavailable("the platform is shutting down", "Retry after the platform has restarted.")
 
 
 def fields_in(body: object) -> list[str]:
@@ -175,7 +175,7 @@ class Counted:
         status = 200
         if error is not None:
             if isinstance(error, NotLoaded) or not isinstance(error, Exception):
-                return  # it takes the usual way, or nobody waits for it any more
+                return  # the request is retried on the slow path, or was canceled
             is_our_fault = current_deadline().until != GONE
             status = self._handler.failed(self._call, error, is_our_fault)
         latency_us = (perf_counter_ns() - self._started) / 1_000

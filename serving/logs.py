@@ -18,14 +18,14 @@ TRACEPARENT = ContextVar("traceparent", default="")
 
 
 def current_ids() -> dict[str, str]:
-    """The ids, as far as the request has any."""
+    """Returns the current request ID and trace parent, where set."""
     ids = {"request_id": REQUEST_ID.get(), "traceparent": TRACEPARENT.get()}
     return {name: value for name, value in ids.items() if value}
 
 
 @contextmanager
 def working_on(ids: Ids) -> Iterator[None]:
-    """Continues with a request that came to another process."""
+    """Sets the log context to a request that another process received."""
     request_id = REQUEST_ID.set(ids.get("request_id", ""))
     traceparent = TRACEPARENT.set(ids.get("traceparent", ""))
     try:
@@ -66,7 +66,7 @@ class JsonFormatter(logging.Formatter):
 
 
 def _is_given(name: str) -> bool:
-    """Whether whoever logged the record has added this field, not the library or Ray."""
+    """Whether a record field was added by the caller, rather than by logging or Ray."""
     return name not in _PLAIN and not name.startswith("_")
 
 

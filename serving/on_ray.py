@@ -57,9 +57,9 @@ DEPLOYMENT = "Predictor"
 BuildReplica = Callable[[Whose], Replica]
 """Creates a replica for a tier, for one model, or for the shared models."""
 _LONGEST_S = 30
-"""How long a replica that is removed may take for its last requests: the deadline of tier 4."""
+"""How long a stopping replica may take to drain. This matches the tier 4 deadline."""
 _STOPPING_S = 120.0
-"""A replica that is still alive after this time answers again: the shutdown was interrupted."""
+"""After this long, a replica assumes that the shutdown was aborted and serves again."""
 _LOOK_BACK_S = 15.0
 """Autoscaling uses the mean load over this time. Replicas report theirs every 10 s."""
 
@@ -90,7 +90,7 @@ class PredictorReplica:
         await asyncio.to_thread(self._replica.close)
 
     def record_autoscaling_stats(self) -> dict[str, float]:
-        """The load. Serve polls it every few seconds if the number of replicas may change."""
+        """Returns load metrics. Serve polls this every few seconds when autoscaling is on."""
         is_important = self._replica.slots.desired.has_important_model
         return {METRIC: self._busy(), IMPORTANT: float(is_important)}
 
@@ -131,7 +131,7 @@ class PredictorReplica:
         return [status.data() for status in self._replica.slots.status()]
 
     async def stop_answering(self) -> None:
-        """Turns new requests away, because the cluster is about to stop."""
+        """Rejects new requests because the cluster is about to stop."""
         self._replica.set_stopping(True)
         asyncio.get_running_loop().call_later(_STOPPING_S, self._replica.set_stopping, False)
 
@@ -144,22 +144,22 @@ class PredictorReplica:
         return self._replica.app.admission.busy()
 
     async def outcomes(self, is_direct: bool) -> Report:
-        """How its requests have ended: all of them, or those that the front door cannot count."""
+        """Reports request outcomes; with ``is_direct``, only those the front door cannot count."""
         admission, now = self._replica.app.admission, SystemClock().now()
         counts = admission.outcomes(is_direct=is_direct)
         return Report(admission.replica, now, [(self._started, now)], counts)
 
     async def traffic(self) -> Traffic:
-        """What it has counted of each model since its start."""
+        """Returns per-model traffic statistics since the replica started."""
         return self._replica.traffic()
 
     async def take_fallback_counts(self) -> FallbackUse:
-        """How often its models and their fallbacks have answered since the last call."""
+        """Returns and resets the response counts of models and their fallbacks."""
         predictor = self._replica.predictor
         return predictor.fallback_counts.take(predictor.has_fallback)
 
     async def take_inputs(self) -> dict[str, NamedCounts]:
-        """What its models have read and answered since the last call, by package digest."""
+        """Returns and resets the input and score histograms, by package digest."""
         return await asyncio.to_thread(self._replica.inputs.take)
 
 
@@ -178,7 +178,7 @@ def deploy(
     is_awaited: bool = True,
     needs: Needs = NOTHING,
 ) -> None:
-    """Creates or updates an application for each place, and waits until all are ready.
+    """Creates or updates one application per replica group, and waits until all are ready.
 
     ``build`` creates a replica in its process, and must be importable there. The call does not wait
     unless ``is_awaited``, nor for dedicated replicas of a model; the shared ones answer for the
@@ -202,18 +202,18 @@ def deploy(
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(PredictorReplica))
     serve.run_many(
-        [_target(deployment, build, place, are_asked) for place in places],
+        [_target(deployment, build, group, are_asked) for group in places],
         wait_for_applications_running=is_awaited
-        and not any(isinstance(place, str) for place in places),
+        and not any(isinstance(group, str) for group in places),
     )
 
 
 def _options_for(needs: Needs) -> dict[str, Any]:
-    """Ray's options for a replica. GPUs may be on machines that are for trainings otherwise."""
+    """Returns a replica's Ray actor options. GPU replicas may also run on training nodes."""
     options: dict[str, Any] = {"label_selector": FOR_SERVING}
     if needs.gpus:
-        anywhere = {name: rule for name, rule in FOR_SERVING.items() if name != POOL}
-        options |= {"num_gpus": needs.gpus, "label_selector": anywhere}
+        selector = {name: rule for name, rule in FOR_SERVING.items() if name != POOL}
+        options |= {"num_gpus": needs.gpus, "label_selector": selector}
     if needs.gpu_type:
         options["accelerator_type"] = needs.gpu_type
     if needs.memory_gb:
@@ -222,20 +222,20 @@ def _options_for(needs: Needs) -> dict[str, Any]:
 
 
 def _needs_in(options: Mapping[str, Any]) -> Needs:
-    """What the options of running replicas ask for."""
+    """Returns the resources requested in Ray actor options."""
     memory = round((options.get("memory") or 0) / 1e9, 6)
     return Needs(options.get("num_gpus") or 0, options.get("accelerator_type") or "", memory)
 
 
-def _scaling(least: int, most: int, redundant: int, spare_s: float) -> dict[str, Any]:
-    """Serve's options for the number of replicas, and for the time that one may take to end."""
-    if most <= least:
-        return {"num_replicas": least, "graceful_shutdown_timeout_s": 2}
+def _scaling(minimum: int, maximum: int, redundant: int, spare_s: float) -> dict[str, Any]:
+    """Returns Serve's options for the replica count and the graceful shutdown timeout."""
+    if maximum <= minimum:
+        return {"num_replicas": minimum, "graceful_shutdown_timeout_s": 2}
     arguments = {"down_s": spare_s, "redundant": redundant}
     policy = AutoscalingPolicy(policy_function=ByBusyTime, policy_kwargs=arguments)
     scaling = AutoscalingConfig(
-        min_replicas=least,
-        max_replicas=most,
+        min_replicas=minimum,
+        max_replicas=maximum,
         look_back_period_s=_LOOK_BACK_S,
         # The policy has its own delays.
         upscale_delay_s=0,
@@ -245,35 +245,38 @@ def _scaling(least: int, most: int, redundant: int, spare_s: float) -> dict[str,
     return {"autoscaling_config": scaling, "graceful_shutdown_timeout_s": _LONGEST_S}
 
 
-def _target(deployment: Any, build: BuildReplica, place: Whose, are_asked: bool) -> serve.RunTarget:
-    route: str | None = path_of(place) or "/"
-    if isinstance(place, str):
+def _target(deployment: Any, build: BuildReplica, group: Whose, are_asked: bool) -> serve.RunTarget:
+    route: str | None = path_of(group) or "/"
+    if isinstance(group, str):
         # The replicas stay when only the route changes, and the model need not be loaded again.
         deployment = with_fixed_version(deployment)
-        route = route_of(place) if are_asked else None
-    return serve.RunTarget(deployment.bind(build, place), app_name(place), route)
+        route = route_of(group) if are_asked else None
+    return serve.RunTarget(deployment.bind(build, group), app_name(group), route)
 
 
 def unhealthy() -> str:
-    """Which of the platform's applications have lost a replica; "" if none have."""
-    lacking = [
+    """Describes the applications that have lost a replica, or returns "" if none has."""
+    names = [
         name
         for name, application in serve_applications().items()
         if is_ours(name)
-        and any(each["status"] == "UNHEALTHY" for each in application["deployments"].values())
+        and any(
+            deployment["status"] == "UNHEALTHY"
+            for deployment in application["deployments"].values()
+        )
     ]
-    return f"a replica of {', '.join(lacking)} has ended or does not answer" if lacking else ""
+    return f"a replica of {', '.join(names)} has exited or is not responding" if names else ""
 
 
 def end_own(model: str) -> None:
-    """Removes the dedicated replicas of a model once they have answered their requests."""
+    """Drains and removes a model's dedicated replicas."""
     delete_application(app_name(model))
 
 
-def are_spread(places: Iterable[int]) -> bool:
-    """Whether the running applications of these places were deployed with ``is_spread``."""
+def are_spread(groups: Iterable[int]) -> bool:
+    """Whether these groups' running applications were deployed with ``is_spread``."""
     applications = serve_applications()
-    running = [applications[name] for name in map(app_name, places) if name in applications]
+    running = [applications[name] for name in map(app_name, groups) if name in applications]
     deployments = [each["deployments"][DEPLOYMENT] for each in running if each["deployments"]]
     return all(each["deployment_config"].get("max_replicas_per_node") for each in deployments)
 
@@ -293,11 +296,11 @@ def _own(application: Mapping[str, Any]) -> Own:
     return Own(state, running, application.get("route_prefix") is not None, _needs_in(options))
 
 
-def app_name(place: Whose) -> str:
+def app_name(group: Whose) -> str:
     """The name of the Serve application for a tier, for a model, or for the shared models."""
-    if isinstance(place, str):
-        return f"{OWN}{place}"
-    return f"{APP}-t{place}" if place else APP
+    if isinstance(group, str):
+        return f"{OWN}{group}"
+    return f"{APP}-t{group}" if group else APP
 
 
 def is_ours(application: str) -> bool:
@@ -310,45 +313,45 @@ def quiet() -> None:
     logging.getLogger("ray.serve").setLevel(logging.WARNING)
 
 
-def busy(places: Iterable[int], timeout_s: float = 10.0) -> list[dict[str, int]]:
+def busy(groups: Iterable[int], timeout_s: float = 10.0) -> list[dict[str, int]]:
     """The time (µs) that each replica has spent on each model."""
-    return _call_all(places, timeout_s, "busy")
+    return _call_all(groups, timeout_s, "busy")
 
 
 def outcomes(
-    places: Iterable[int], timeout_s: float = 10.0, is_direct: bool = False
+    groups: Iterable[int], timeout_s: float = 10.0, is_direct: bool = False
 ) -> list[Report]:
-    """How the requests of each replica have ended; see ``Outcomes``."""
-    return _call_all(places, timeout_s, "outcomes", is_direct)
+    """Returns each replica's request outcomes; see ``Outcomes``."""
+    return _call_all(groups, timeout_s, "outcomes", is_direct)
 
 
 def traffic(places: Iterable[int], timeout_s: float = 10.0) -> list[Traffic]:
-    """What each replica has counted of its models since its start."""
+    """Returns each replica's per-model traffic statistics since it started."""
     return _call_all(places, timeout_s, "traffic")
 
 
-def take_fallback_counts(places: Iterable[int], timeout_s: float = 10.0) -> list[FallbackUse]:
-    """How often the models of each replica and their fallbacks answered since the last call."""
-    return _call_all(places, timeout_s, "take_fallback_counts")
+def take_fallback_counts(groups: Iterable[int], timeout_s: float = 10.0) -> list[FallbackUse]:
+    """Returns and resets each replica's model and fallback response counts."""
+    return _call_all(groups, timeout_s, "take_fallback_counts")
 
 
 def take_inputs(
-    places: Iterable[int], timeout_s: float = 30.0
+    groups: Iterable[int], timeout_s: float = 30.0
 ) -> tuple[list[dict[str, NamedCounts]], int]:
-    """What the models of each replica have read and answered since the last call.
+    """Returns and resets each replica's input and score histograms.
 
-    Also returns how many of them did not answer. What the others have given is not lost.
+    Also returns the number of replicas that did not respond.
     """
-    answers: list[Any] = []
-    everywhere: list[Whose] = [*places, *_with_dedicated()]
-    for place in everywhere:
+    results: list[Any] = []
+    all_groups: list[Whose] = [*groups, *_with_dedicated()]
+    for group in all_groups:
         try:
-            responses = _responses(place, "take_inputs")
-            answers += responses.results(timeout_s=timeout_s, return_exceptions=True)
+            responses = _responses(group, "take_inputs")
+            results += responses.results(timeout_s=timeout_s, return_exceptions=True)
         except Exception as error:  # none of its replicas can be reached
-            answers.append(error)
-    inputs = [each for each in answers if not isinstance(each, Exception)]
-    return inputs, len(answers) - len(inputs)
+            results.append(error)
+    inputs = [each for each in results if not isinstance(each, Exception)]
+    return inputs, len(results) - len(inputs)
 
 
 def set_models(
@@ -359,18 +362,18 @@ def set_models(
 
 
 def replica_statuses(
-    places: Iterable[int], timeout_s: float = 10.0
+    groups: Iterable[int], timeout_s: float = 10.0
 ) -> list[list[dict[str, object]]]:
     """The models that each replica serves."""
-    return _call_all(places, timeout_s, "status")
+    return _call_all(groups, timeout_s, "status")
 
 
-def stop_answering(places: Iterable[int], timeout_s: float = 10.0) -> None:
-    """Makes all replicas turn new requests away. One that is unreachable does not stop the rest."""
-    everywhere: list[Whose] = [*places, *_with_dedicated()]
-    for place in everywhere:
+def stop_answering(groups: Iterable[int], timeout_s: float = 10.0) -> None:
+    """Makes all replicas reject new requests. Unreachable replicas are skipped."""
+    all_groups: list[Whose] = [*groups, *_with_dedicated()]
+    for group in all_groups:
         with suppress(Exception):
-            _call(place, timeout_s, "stop_answering")
+            _call(group, timeout_s, "stop_answering")
 
 
 def end_other_services(timeout_s: float = 10.0) -> None:
@@ -390,33 +393,33 @@ def end_other_services(timeout_s: float = 10.0) -> None:
         time.sleep(0.1)
 
 
-def flush_predictions(places: Iterable[int], timeout_s: float = 30.0) -> list[LogCounts]:
+def flush_predictions(groups: Iterable[int], timeout_s: float = 30.0) -> list[LogCounts]:
     """Writes the log buffers of all replicas to the spool, from which the writer commits them."""
-    return _call_all(places, timeout_s, "flush")
+    return _call_all(groups, timeout_s, "flush")
 
 
-def _call_all(places: Iterable[int], timeout_s: float, method: str, *args: object) -> list[Any]:
-    """Calls a method on all replicas of these places, and on all dedicated replicas."""
-    answers = [answer for place in places for answer in _call(place, timeout_s, method, *args)]
+def _call_all(groups: Iterable[int], timeout_s: float, method: str, *args: object) -> list[Any]:
+    """Calls a method on all replicas in these groups, and on all dedicated replicas."""
+    results = [answer for group in groups for answer in _call(group, timeout_s, method, *args)]
     for model in _with_dedicated():
         # These may end at any moment; the shared replicas then answer for them.
         with suppress(Exception):
-            answers += _call(model, timeout_s, method, *args)
-    return answers
+            results += _call(model, timeout_s, method, *args)
+    return results
 
 
-def _call(place: Whose, timeout_s: float, method: str, *args: object) -> list[Any]:
-    return list(_responses(place, method, *args).results(timeout_s=timeout_s))
+def _call(group: Whose, timeout_s: float, method: str, *args: object) -> list[Any]:
+    return list(_responses(group, method, *args).results(timeout_s=timeout_s))
 
 
-def _responses(place: Whose, method: str, *args: object) -> Any:
-    """The answers of a place's replicas, as they come."""
-    return serve.get_deployment_handle(DEPLOYMENT, app_name(place)).broadcast(method, *args)
+def _responses(group: Whose, method: str, *args: object) -> Any:
+    """Broadcasts a call to a replica group and returns the pending responses."""
+    return serve.get_deployment_handle(DEPLOYMENT, app_name(group)).broadcast(method, *args)
 
 
 def _with_dedicated() -> list[str]:
     """The models with dedicated replicas that are running."""
-    return [model for model, own in own_replicas().items() if own.running]
+    return [model for model, replicas in own_replicas().items() if replicas.running]
 
 
 class RayEvents:
@@ -431,7 +434,7 @@ class RayEvents:
         self._writer: Any = None
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
-        """Returns the actor's answer, or raises its error."""
+        """Sends events to the writer actor and returns its result, or re-raises its error."""
         ids = current_ids()
         writer = self._writer = self._writer or await asyncio.to_thread(self._find_writer)
         try:
@@ -443,8 +446,8 @@ class RayEvents:
         except RayError as error:
             self._writer = None
             raise Unavailable(
-                f"{self._name} did not answer ({type(error).__name__}): the events may be lost",
-                "Send them again. Events with an event_id never count twice.",
+                f"{self._name} did not respond ({type(error).__name__}): the events may be lost",
+                "Send the events again. Events with an event_id are deduplicated.",
             ) from error
         return result
 

@@ -34,7 +34,7 @@ _TIME: Schema = {"type": "string", "format": "date-time"}
 
 
 def whole(**properties: Schema) -> Schema:
-    """An object with exactly these properties."""
+    """Returns the schema of an object with exactly these properties."""
     return _record(properties, required=list(properties))
 
 
@@ -49,7 +49,7 @@ def type_schema(dtype: str) -> Schema:
 
 
 def native_body(shape: RequestShape | None = None) -> Schema:
-    """The body of a request for predictions or features, of one service or of any."""
+    """Returns the prediction or feature request schema; generic if ``shape`` is None."""
     if shape is None:
         row = _record({"entities": _ANY_OBJECT, "request": _ANY_OBJECT})
         at: dict[str, Schema] = {"at": _TIME}
@@ -126,7 +126,7 @@ _PROVENANCE = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 
 
 def predicted(answer: Answer | None = None) -> Schema:
-    """The response to a request for predictions, by a model with such answers or by any."""
+    """Returns the prediction response schema; generic if ``answer`` is None."""
     has_classes = answer is None or answer.kind == "classes"
     return _record(
         {
@@ -228,11 +228,11 @@ PROBLEM = whole(
 
 _JSON, _PROBLEM_JSON = "application/json", "application/problem+json"
 _OTHERS = {"predict": (ARROW, NDJSON), "events": (NDJSON,), "infer": (ARROW,)}
-"""Other media types that an operation accepts, and returns, except for events."""
+"""Extra request media types by operation. Except for events, responses use them too."""
 _EXPLAIN = {
     "name": "explain",
     "in": "query",
-    "description": "1 adds the provenance of each value",
+    "description": "Set to 1 to include the provenance of each value",
     "schema": {"type": "string"},
 }
 
@@ -240,10 +240,10 @@ _EXPLAIN = {
 def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]:
     """The OpenAPI document of all routes, or only of the routes of one model."""
     paths: dict[str, dict[str, Any]] = {}
-    requests, answers = REQUESTS, ANSWERS
+    requests, responses = REQUESTS, ANSWERS
     if model is not None:
         requests = {**REQUESTS, "predict": native_body(model.plan)}
-        answers = {**ANSWERS, "predict": predicted(model.answer)}
+        responses = {**ANSWERS, "predict": predicted(model.answer)}
     for route in ROUTES:
         path = route.path
         if model is not None:
@@ -251,7 +251,7 @@ def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]
                 continue
             path = path.replace("{model}", name).replace("{version}", str(model.version.version))
         operations = paths.setdefault(path, {})
-        operations[route.method.lower()] = _operation(route, requests, answers, path)
+        operations[route.method.lower()] = _operation(route, requests, responses, path)
     return {
         "openapi": "3.1.0",
         "info": {"title": f"Tondo: {name}" if name else "Tondo: predictions", "version": "1"},
@@ -266,7 +266,7 @@ def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]
 
 
 def _operation(
-    route: Route, requests: Mapping[str, Schema], answers: Mapping[str, Schema], path: str
+    route: Route, requests: Mapping[str, Schema], responses: Mapping[str, Schema], path: str
 ) -> dict[str, Any]:
     arguments = re.findall(r"{(\w+)}", path)
     operation_id = "_".join([route.operation, *re.findall(r"{(\w+)}", route.path)])
@@ -274,7 +274,7 @@ def _operation(
         "operationId": operation_id,
         "summary": route.says,
         "parameters": [_argument(name) for name in arguments],
-        "responses": {"200": _answer(route.operation, answers), **_problems(route)},
+        "responses": {"200": _answer(route.operation, responses), **_problems(route)},
     }
     if route.operation in ("predict", "features"):
         operation["parameters"].append(_EXPLAIN)
@@ -291,9 +291,12 @@ def _argument(name: str) -> dict[str, Any]:
     return {"name": name, "in": "path", "required": True, "schema": schema}
 
 
-def _answer(operation: str, answers: Mapping[str, Schema]) -> dict[str, Any]:
+def _answer(operation: str, responses: Mapping[str, Schema]) -> dict[str, Any]:
     others = {} if operation == "events" else _other(operation)
-    return {"description": "Done", "content": {_JSON: {"schema": answers[operation]}, **others}}
+    return {
+        "description": "Success",
+        "content": {_JSON: {"schema": responses[operation]}, **others},
+    }
 
 
 def _other(operation: str) -> dict[str, Any]:
@@ -302,16 +305,16 @@ def _other(operation: str) -> dict[str, Any]:
 
 def _problems(route: Route) -> dict[str, Any]:
     """The error statuses that a route can return."""
-    never = {405}
+    excluded = {405}
     if route.is_open:
-        never |= {401, 403}
+        excluded |= {401, 403}
     if route.operation not in REQUESTS:
-        never |= {400, 413}
+        excluded |= {400, 413}
     if "{" not in route.path:
-        never |= {404}
+        excluded |= {404}
     if route.operation != "events":
-        never |= {409}
-    possible = [status for status in TITLES if status not in never]
+        excluded |= {409}
+    possible = [status for status in TITLES if status not in excluded]
     return {str(status): {"$ref": f"#/components/responses/{status}"} for status in possible}
 
 

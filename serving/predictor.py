@@ -87,7 +87,7 @@ class Loaded:
     """Everything that a replica serves. It is replaced as a whole and never modified.
 
     The models need not be in memory. ``refused`` has those that the replica should serve but
-    cannot. ``trials`` has the models of which several versions answer.
+    cannot. ``trials`` has the models whose traffic is split between versions.
     """
 
     models: Mapping[str, DesiredModel]
@@ -98,7 +98,7 @@ class Loaded:
 
 NOTHING_LOADED = Loaded({}, {})
 _APART = ThreadPoolExecutor(64, thread_name_prefix="tondo:apart", initializer=roam)
-"""For requests that wait for a model in another process, which takes none of this one's time."""
+"""Threads that wait for models running in other processes. They use almost no CPU."""
 _LONG_US = 50_000
 """Faster answers are never late, so their latency is not checked."""
 
@@ -106,7 +106,7 @@ _LONG_US = 50_000
 class Predictor:
     """Answers requests for predictions and features.
 
-    ``swap`` replaces what is served. A request ends with the versions that it began with.
+    ``swap`` replaces what is served. A request in flight keeps the versions it started with.
     ``degraded`` counts the degraded answers of each model.
 
     The synchronous methods never wait for a model to load: they raise NotLoaded, and ``answered``
@@ -130,11 +130,11 @@ class Predictor:
 
     @property
     def loaded(self) -> Loaded:
-        """What is currently served."""
+        """The models and feature services currently served."""
         return self._loaded
 
     def swap(self, loaded: Loaded, policies: Policies = NO_POLICIES) -> None:
-        """Replaces what is served, from the next request on."""
+        """Replaces the served models and services, starting with the next request."""
         before, after = self._loaded.models, loaded.models
         self._loaded, self.policies = loaded, policies
         self._watched = self._watched.under(
@@ -163,18 +163,18 @@ class Predictor:
                 answer = self._predict_with_model(name, desired, body, request_id, explain)
         except Exception as error:
             policy, now = self.policies.get(name), self.clock.now()
-            instead = answer_instead(self.model, self._timed, policy, body, error, now)
-            if instead is None:
+            fallback = answer_instead(self.model, self._timed, policy, body, error, now)
+            if fallback is None:
                 raise
-            self._count_fallback(name, instead.scored)
-            return self._fallback_answer(instead, request_id, explain)
+            self._count_fallback(name, fallback.scored)
+            return self._fallback_answer(fallback, request_id, explain)
         self.fallback_counts.by_model[name] += 1
         return answer
 
     def _predict_chain(
         self, policy: ServingPolicy, request: Request, request_id: str, explain: bool
     ) -> dict[str, object]:
-        """Answers with several models, all as they are at one moment."""
+        """Runs a chain against a consistent snapshot of its models."""
         chain = Chain.of(policy.chain or {})
         snapshot = self._snapshot(self._loaded, self._held, may_wait=self.may_wait)
         # Look up all parts first, so that a retry after NotLoaded logs no prediction twice.
@@ -183,23 +183,23 @@ class Predictor:
         except UnknownModel as error:  # the chain exists, and so do the deployments of its parts
             what = f"a part of the chain {policy.model!r} is not ready: {error.what}"
             raise Unavailable(what, "Run tondo status to see what it is waiting for.") from None
-        together, started = Together(chain, request, shapes), perf_counter_ns()
+        run, started = Together(chain, request, shapes), perf_counter_ns()
         for part in chain.parts:
-            places, asked = together.rows_for(part)
-            if places:
+            indexes, part_request = run.rows_for(part)
+            if indexes:
                 id = f"{request_id}.{part.name}"
-                answer = snapshot.predict(part.model, asked, id, explain=explain)
-                together.note(part, places, answer)
-        now, shape = self.clock.now(), together.shape(policy.model)
+                answer = snapshot.predict(part.model, part_request, id, explain=explain)
+                run.note(part, indexes, answer)
+        now, shape = self.clock.now(), run.shape(policy.model)
         version = Version(policy.model, 0, CHAIN)
         q = shape.time(request, now)
-        scored = Scored(together.predictions(), together.served(q), together.degradation())
+        scored = Scored(run.predictions(), run.served(q), run.degradation())
         rows = [{**row.entities, **row.request} for row in request.rows]
-        every = [one.name for one in (*shape.keys, *shape.fields)]
-        rows = [{name: row.get(name) for name in every} for row in rows]
+        names = [spec.name for spec in (*shape.keys, *shape.fields)]
+        rows = [{name: row.get(name) for name in names} for row in rows]
         latency_us = (perf_counter_ns() - started) // 1_000
         self._log.record(Entry(request_id, version, shape, rows, now, scored, latency_us))
-        return {**_answer(version, scored, request_id), "parts": together.versions}
+        return {**_answer(version, scored, request_id), "parts": run.versions}
 
     def scores(
         self, name: str, model: LoadedModel, matrix: NDArray[np.float32]
@@ -215,25 +215,25 @@ class Predictor:
 
     def constant(self, name: str, error: Exception) -> Scored | None:
         """The fallback constant for one row after such an error, or None if there is none."""
-        instead = constant_instead(self.policies.get(name), error)
-        if instead is not None:
-            self._count_fallback(name, instead)
-        return instead
+        fallback = constant_instead(self.policies.get(name), error)
+        if fallback is not None:
+            self._count_fallback(name, fallback)
+        return fallback
 
     def _predict_with_trial(
         self, trial: Trial, current: DesiredModel, body: object, request_id: str, explain: bool
     ) -> dict[str, object]:
-        """Answers with one of several versions. The current one decides whether a body is valid."""
+        """Predicts with one arm of a split. The current version validates the body."""
         request, plan = read_request(body), self._ready_model(current).plan
         rows = plan.rows(request)
         plan.time(request, 0)
 
-        def ask(arm: str, most: int | None) -> dict[str, Any]:
-            some = request if most is None else request._replace(rows=request.rows[:most])
-            desired, read = self._desired(arm), (plan, rows[:most])
-            return self._predict_with_model(arm, desired, some, request_id, explain, read)
+        def predict_arm(arm: str, limit: int | None) -> dict[str, Any]:
+            subset = request if limit is None else request._replace(rows=request.rows[:limit])
+            desired, read = self._desired(arm), (plan, rows[:limit])
+            return self._predict_with_model(arm, desired, subset, request_id, explain, read)
 
-        return trial.answer(rows, [key.name for key in plan.keys], ask)
+        return trial.answer(rows, [key.name for key in plan.keys], predict_arm)
 
     def _predict_with_model(
         self,
@@ -242,15 +242,15 @@ class Predictor:
         body: object,
         request_id: str,
         explain: bool,
-        read: tuple[RequestShape, Rows] | None = None,
+        parsed: tuple[RequestShape, Rows] | None = None,
     ) -> dict[str, object]:
-        """``read`` are the rows as another version has read them, if there is one."""
+        """Predicts with one version. ``parsed`` has rows already parsed for another version."""
         started = perf_counter_ns()
         model, arm = self._ready_model(desired), desired.arm
         request = read_request(body)
-        if read is not None and read[0] is not model.plan:
-            request, read = fitted(request, model.plan), None
-        rows: Rows = model.plan.rows(request) if read is None else read[1]
+        if parsed is not None and parsed[0] is not model.plan:
+            request, parsed = fitted(request, model.plan), None
+        rows: Rows = model.plan.rows(request) if parsed is None else parsed[1]
         now = self.clock.now()
         q = model.plan.time(request, now)
         scored = self._watched.call(name, model.check, model.score, rows, q)
@@ -278,7 +278,7 @@ class Predictor:
         return result
 
     def _elapsed(self, name: str, started: int) -> int:
-        """The time (µs) that a model took. It is watched from now on if that was long."""
+        """Returns a call's latency (µs), and starts watching the model if it was slow."""
         latency_us = (perf_counter_ns() - started) // 1_000
         if latency_us > _LONG_US:
             self._watched.took(name, latency_us)
@@ -288,7 +288,7 @@ class Predictor:
         """Counts a degraded answer. Raises NoFeatures if the fallback should answer instead."""
         level = scored.degradation.level
         if level > 1 and is_blind(scored.served) and self.has_fallback(name):
-            raise NoFeatures("the online store did not answer, and some features have no default")
+            raise NoFeatures("the online store did not respond, and some features have no default")
         self.degraded[name] += 1
         self._metrics.count("tondo_degraded_total", level=str(level))
 
@@ -299,14 +299,14 @@ class Predictor:
         self._metrics.count("tondo_fallbacks_total", reason=scored.degradation.reason)
 
     def _fallback_answer(
-        self, instead: FallbackAnswer, request_id: str, explain: bool
+        self, fallback: FallbackAnswer, request_id: str, explain: bool
     ) -> dict[str, object]:
-        version, scored, model = instead.version, instead.scored, instead.model
+        version, scored, model = fallback.version, fallback.scored, fallback.model
         if model is None:
             return _answer(version, scored, request_id)
         now = self.clock.now()
-        self._log.record(Entry(request_id, version, model.plan, instead.rows, now, scored, 0))
-        return _answer(version, scored, request_id, model.plan if explain else None, instead.q)
+        self._log.record(Entry(request_id, version, model.plan, fallback.rows, now, scored, 0))
+        return _answer(version, scored, request_id, model.plan if explain else None, fallback.q)
 
     def features(
         self, name: str, body: object, request_id: str, *, explain: bool = False
@@ -327,7 +327,7 @@ class Predictor:
         }
 
     def evidence(self, name: str) -> dict[str, Any]:
-        """What was observed about the versions of a model, if several answer, as JSON data."""
+        """Returns the statistics of a model's arms as JSON data; empty if it has no split."""
         trial = self._loaded.trials.get(name)
         return {} if trial is None else trial.data()
 
@@ -364,7 +364,7 @@ class Predictor:
             return desired
         if name in loaded.refused:
             raise DidNotLoad(f"model {name!r} did not load", "Run: tondo status")
-        # 404, not 503: only a training or a rollout helps, and a retry does not.
+        # 404, not 503: only a training run or a rollout helps, and a retry does not.
         if (policy := self.policies.get(name)) is not None and not policy.chain:
             what = f"model {name!r} is not served: its deployment has no version ready yet"
             raise UnknownModel(what, "To see what it is waiting for, run: tondo status")
@@ -387,7 +387,7 @@ class Predictor:
         return model
 
     async def answered(self, answer: Callable[[Predictor], T], beside: Executor | None = None) -> T:
-        """Returns an answer once all models that it needs are in memory.
+        """Runs ``answer`` once all the models that it needs are in memory.
 
         Loading does not block other requests. With the executor ``beside``, computing the answer
         does not either.
@@ -424,10 +424,10 @@ class Predictor:
         while True:
             model = await load_for(self._models, desired)
             loaded = self._loaded
-            now = loaded.models.get(desired.name, desired)
-            if now.key == desired.key:
+            latest = loaded.models.get(desired.name, desired)
+            if latest.key == desired.key:
                 break
-            desired = now  # another version was deployed while this one was loaded
+            desired = latest  # another version was deployed while this one was loaded
         return self._snapshot(loaded, {**self._held, desired.key: model}, may_wait=self.may_wait)
 
     def _snapshot(self, loaded: Loaded, held: HeldModels, *, may_wait: bool) -> Predictor:
@@ -450,7 +450,7 @@ class Predictor:
 def _answer(
     version: Version, scored: Scored, request_id: str, plan: RequestShape | None = None, q: int = 0
 ) -> dict[str, object]:
-    """The answer, with the provenance of its features if there is a ``plan``."""
+    """Builds the response, with feature provenance if ``plan`` is given."""
     answer: dict[str, object] = {
         "predictions": scored.predictions,
         "model": version.data(),

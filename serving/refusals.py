@@ -14,7 +14,7 @@ from tondo.serving.errors import Forbidden, Unauthorized
 UNKNOWN = "unknown"
 """The actor of a request without known credentials."""
 OTHERS = "others"
-"""The path under which a caller's requests are counted once there are too many different ones."""
+"""The catch-all path for a caller with too many distinct rejected requests."""
 _MOST_PER_CALLER = 500
 _LONGEST = 1_000
 _RETRY_S = 30.0
@@ -63,7 +63,7 @@ class RefusalBuffer:
             self._schedule(self._wait_s)
 
     def flush(self) -> bool:
-        """Writes what was counted, and returns whether it could. If not, it is retried later."""
+        """Writes the buffered refusals. Returns False on failure, and retries later."""
         with self._writing:
             with self._lock:
                 callers, self._counts = self._counts.values(), {}
@@ -72,7 +72,9 @@ class RefusalBuffer:
                 if batch:
                     self._write(batch)
             except Exception as error:
-                _log.error("refused requests are not in the audit log yet: %s", error)
+                _log.error(
+                    "could not write rejected requests to the audit log, will retry: %s", error
+                )
                 with self._lock:
                     for refusal, count in batch.items():
                         self._count(refusal, count)

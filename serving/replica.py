@@ -77,7 +77,7 @@ class Replica:
         try:
             state = load_state(self.state_file)
         except DamagedData as error:
-            _log.error("desired state not read", exc_info=error)
+            _log.error("could not read the desired state", exc_info=error)
             return
         if state is not None and state.generation > self.slots.desired.generation:
             self.slots.apply(state)
@@ -113,7 +113,7 @@ class Replica:
         explain: bool = False,
         timeout_s: float | None = None,
     ) -> dict[str, object]:
-        """Reads online features in the same way."""
+        """Reads online features for a caller in the cluster, with the same rules as over HTTP."""
 
         def answer(held: Predictor, call: Call) -> dict[str, object]:
             return held.features(service, _parsed(body), call.id, explain=explain)
@@ -137,9 +137,12 @@ class Replica:
         return reply
 
     def traffic(self) -> Traffic:
-        """What was counted of each model since the start."""
+        """Returns per-model traffic statistics since the replica started."""
         degraded, traffic = self.predictor.degraded, self.app.admission.traffic()
-        return {model: (failed, degraded[model], took) for model, (failed, took) in traffic.items()}
+        return {
+            model: (failed, degraded[model], latencies)
+            for model, (failed, latencies) in traffic.items()
+        }
 
     def flush(self) -> LogCounts:
         """Writes all log records and refusals so far, and exports the metrics."""
@@ -149,14 +152,14 @@ class Replica:
         return counts
 
     def set_stopping(self, is_stopping: bool) -> None:
-        """Turns new requests away, or accepts them again.
+        """Starts or stops rejecting new requests.
 
-        Those in progress are logged before they are answered, so one more ``flush`` is enough.
+        Requests in flight are logged before they are answered, so one more ``flush`` is enough.
         """
         self.app.handler.is_stopping = self.log.writes_through = is_stopping
 
     def close(self) -> None:
-        """Stops answering, writes the remaining records and ends the background threads."""
+        """Stops serving, writes the remaining records and stops the background threads."""
         self.set_stopping(True)
         # The records come first: Serve kills a replica that takes too long to end.
         self.log.close()
@@ -174,7 +177,7 @@ def _parsed(body: Body) -> object:
 
 
 _ALLOCATIONS = 5_000
-"""The garbage collector runs after so many new objects, which take a few MiB at most."""
+"""The number of allocations between garbage collections, a few MiB at most."""
 _SWITCH_INTERVAL_S = 0.0001
 """How long the event loop waits for a thread that scores a long request or loads a model."""
 

@@ -85,7 +85,7 @@ OPERATIONS = {
     "ModelMetadata": ServedOperation("grpc_metadata", _metadata, is_cheap=True),
     "ModelInfer": ServedOperation("grpc_infer", _infer),
 }
-"""By the name of the call. Others are answered as unimplemented."""
+"""The operations by gRPC method name. Other methods return UNIMPLEMENTED."""
 
 
 class RpcServer:
@@ -136,7 +136,7 @@ class RpcServer:
 
 
 def _call(operation: ServedOperation, message: Any, context: Any) -> Call:
-    """The request as it would be over HTTP."""
+    """Converts a gRPC request to its HTTP equivalent."""
     name = getattr(message, "model_name", getattr(message, "name", ""))
     left_s = context.time_remaining()
     left = None if left_s is None else int(min(left_s * SECOND, DAY))
@@ -167,13 +167,14 @@ def read_message(message: Any) -> InferRequest:
     if raw and len(raw) != len(message.inputs):
         raise BadInput(
             f"raw_input_contents has {len(raw)} parts for {len(message.inputs)} inputs",
-            "Send one for each input, or the values in contents.",
+            "Send one part per input, or put the values in contents.",
         )
     request = {
         "id": message.id,
-        "inputs": [_input(one, raw[i] if raw else None) for i, one in enumerate(message.inputs)],
+        "inputs": [_input(item, raw[i] if raw else None) for i, item in enumerate(message.inputs)],
         "outputs": [
-            {"name": one.name, "parameters": _parameters(one.parameters)} for one in message.outputs
+            {"name": item.name, "parameters": _parameters(item.parameters)}
+            for item in message.outputs
         ],
         "parameters": {"binary_data_output": bool(raw)},
     }
@@ -181,27 +182,27 @@ def read_message(message: Any) -> InferRequest:
     return checked_request(request, RawBytes(memoryview(content)))
 
 
-def metadata_message(described: dict[str, Any]) -> Any:
+def metadata_message(metadata: dict[str, Any]) -> Any:
     """The metadata of a model as a message, which has no field for the names of the columns."""
     tensors = {
-        side: [{k: v for k, v in one.items() if k != "parameters"} for one in described[side]]
+        side: [{k: v for k, v in item.items() if k != "parameters"} for item in metadata[side]]
         for side in ("inputs", "outputs")
     }
-    return messages.ModelMetadataResponse(**{**described, **tensors})
+    return messages.ModelMetadataResponse(**{**metadata, **tensors})
 
 
-def written(inferred: Inferred) -> Any:
+def written(result: Inferred) -> Any:
     """The response, with raw or typed values as in the request."""
     message = messages.ModelInferResponse(
-        model_name=inferred.name, model_version=inferred.version, id=inferred.request.id
+        model_name=result.name, model_version=result.version, id=result.request.id
     )
-    for name, value in inferred.parameters.items():
+    for name, value in result.parameters.items():
         kind = "string_param" if isinstance(value, str) else "int64_param"
         setattr(message.parameters[name], kind, value)
-    for tensor in inferred.outputs():
-        about = {"name": tensor.name, "datatype": tensor.datatype, "shape": tensor.values.shape}
-        output = message.outputs.add(**about)
-        if inferred.request.binary:
+    for tensor in result.outputs():
+        header = {"name": tensor.name, "datatype": tensor.datatype, "shape": tensor.values.shape}
+        output = message.outputs.add(**header)
+        if result.request.binary:
             message.raw_output_contents.append(raw_bytes(tensor))
         elif tensor.datatype == TEXT:
             output.contents.bytes_contents.extend((text or "").encode() for text in tensor.values)
@@ -214,10 +215,12 @@ def _input(tensor: Any, raw: bytes | None) -> dict[str, Any]:
     data = {"name": tensor.name, "datatype": tensor.datatype, "shape": list(tensor.shape)}
     if raw is not None:
         return {**data, "parameters": {"binary_data_size": len(raw)}}
-    place = _CONTENTS.get(tensor.datatype)
-    return {**data, "data": list(getattr(tensor.contents, place))} if place else data
+    field_name = _CONTENTS.get(tensor.datatype)
+    return {**data, "data": list(getattr(tensor.contents, field_name))} if field_name else data
 
 
 def _parameters(parameters: Any) -> dict[str, Any]:
-    choices = ((name, one, one.WhichOneof("parameter_choice")) for name, one in parameters.items())
-    return {name: getattr(one, choice) for name, one, choice in choices if choice is not None}
+    choices = (
+        (name, item, item.WhichOneof("parameter_choice")) for name, item in parameters.items()
+    )
+    return {name: getattr(item, choice) for name, item, choice in choices if choice is not None}

@@ -1,4 +1,4 @@
-"""Gives each request a deadline, and refuses those that the replica cannot answer in time."""
+"""Gives each request a deadline, and rejects requests that cannot finish in time."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from tondo.serving.web.access import subject_of
 _MOST = 512
 _MOST_OF_ONE = _MOST // 2
 _USUAL = _MOST // 2
-"""So many requests may be in flight regardless of their rank."""
+"""The number of requests that may be in flight regardless of their rank."""
 _CHEAP = 1_000
 """Requests that take no longer than this (µs) delay no others and need no estimate."""
 _LANES = 20_000
 _LATER = "Try again after the number of seconds in Retry-After."
 TIMEOUT = b"x-request-timeout-seconds"
 DIRECT = b":direct"
-"""A pseudo-header, which no HTTP client can send, of requests that the front door cannot count."""
+"""Marks requests that the front door cannot count. No HTTP client can send this header."""
 _LENGTH = b"content-length"
 LONG = 32 * 1024 - 1
 """A longer body (bytes) can have hundreds of rows, which take milliseconds or even seconds."""
@@ -107,7 +107,7 @@ class Admitted(Deadline):
         return self._size > _LONG_SIZE
 
     async def answered(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
-        """Returns the predictor's answer once its models are in memory. Raises DeadlinePassed.
+        """Runs ``answer`` once the required models are in memory. Raises DeadlinePassed.
 
         Waiting for a model does not block other requests. Neither does a long request, which runs
         in a separate thread.
@@ -115,22 +115,22 @@ class Admitted(Deadline):
         timed = partial(self.timed, answer=answer)
         return await predictor.answered(timed, _BESIDE if self.is_long else None)
 
-    def timed(self, held: Predictor, answer: Callable[[Predictor], T]) -> T:
-        """Returns the predictor's answer, and notes the time it took. Raises DeadlinePassed."""
+    def timed(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
+        """Runs ``answer`` and records its duration. Raises DeadlinePassed."""
         self.check()
-        if held.may_wait:  # for another process, which takes none of this one's time
-            return answer(held)
-        begun = perf_counter_ns()
+        if predictor.may_wait:  # waiting for another process uses no CPU here, so it is not timed
+            return answer(predictor)
+        started = perf_counter_ns()
         try:
-            return answer(held)
+            return answer(predictor)
         finally:
             ended = perf_counter_ns()
-            self._took += ended - begun
+            self._took += ended - started
             if self._size <= _LONG_SIZE:
-                BUSY.worked(begun, ended)
+                BUSY.worked(started, ended)
 
     def end(self, took_us: int) -> None:
-        """Ends the request, and learns its cost if it was started."""
+        """Finishes the request, and updates the cost estimate if the request ran."""
         lane, admission, expected = self._lane, self._admission, self._expected
         lane.busy -= 1
         lane.took += took_us
@@ -164,7 +164,7 @@ class Admission:
 
     Normally this takes a look-up and a few comparisons. Further checks follow only for large
     bodies, for models with half of all requests in flight, and if there is more work than time.
-    Long requests have a queue beside the others, so that a flood of them refuses no short ones.
+    Long requests have a separate queue, so that a flood of them cannot crowd out short ones.
     """
 
     def __init__(self, predictor: Predictor, clock: Clock) -> None:
@@ -247,19 +247,19 @@ class Admission:
     def is_at_fault(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> bool:
         """Whether an error status is the service's fault.
 
-        It is not if the client made a mistake, or allowed less time than the project promises.
+        It is not if the client made a mistake, or allowed less time than the latency SLO.
         """
         if status != 504 or (timeout := headers.get(TIMEOUT)) is None:
             return status == 429 or status >= 500
         return _micros(timeout) >= (self._paths.get(path) or self._lane(path)).late_us
 
     def outcomes(self, *, is_direct: bool = False) -> dict[str, tuple[int, int, int]]:
-        """How the requests of each model have ended (``Outcomes.data`` or ``direct_data``)."""
+        """Returns the successful, failed and late request counts of each model."""
         data = Outcomes.direct_data if is_direct else Outcomes.data
         return {model: data(outcomes) for model, outcomes in list(self._outcomes.items())}
 
     def traffic(self) -> dict[str, tuple[int, dict[int, int]]]:
-        """The failed requests of each model, and how long its answers took."""
+        """Returns each model's failure count and latency histogram."""
         return {m: (o.failed, dict(o.latencies)) for m, o in list(self._outcomes.items())}
 
     def busy(self) -> dict[str, int]:
@@ -295,7 +295,7 @@ class Admission:
             raise DeadlinePassed(
                 f"the request would take {(queue + expected) / 1_000:.1f} ms, but has only "
                 f"{max(budget, 0) / 1_000:g} ms",
-                "Allow it more time, or send fewer rows at once.",
+                "Increase the timeout, or send fewer rows per request.",
             )
         # Less important requests are refused as long as this one is, if they are in its queue.
         (self.shedding_beside if is_long else self.shedding).close(rank, now)
@@ -350,7 +350,7 @@ class Admission:
         return self._lanes[subject]
 
     def _outcomes_of(self, model: str) -> Outcomes:
-        """The counts of a model, which outlive its lane. Names that nothing was counted for go."""
+        """Returns a model's counters, which outlive its lane. Evicts unused ones when full."""
         if model not in self._outcomes and len(self._outcomes) >= _LANES:
             self._outcomes = {name: o for name, o in self._outcomes.items() if any(o.data())}
         return self._outcomes.setdefault(model, Outcomes())
@@ -378,6 +378,6 @@ def _micros(timeout: bytes) -> int:
 
 
 def _refused(error: Overloaded, wait: float) -> Overloaded:
-    """Adds the time (µs) after which the client should try again."""
+    """Sets an error's Retry-After from the expected wait (µs)."""
     error.retry_after_s = max(-int(-wait // SECOND), 1)
     return error

@@ -10,7 +10,7 @@ from tondo.serving.inputs.policy import ServingPolicy
 
 
 class Outcomes:
-    """Requests since the start of the replica.
+    """Request counters since the replica started.
 
     ``answered`` includes those answered ``late``. The ``failed`` ones got no answer, through no
     fault of the client. ``latencies`` has the number of answers by the bit length of their squared
@@ -31,7 +31,7 @@ class Outcomes:
         return self.answered, self.failed, self.late
 
     def direct_data(self) -> tuple[int, int, int]:
-        """What only a replica can count: direct requests, and all late answers."""
+        """Returns the counts that only a replica has: direct requests and late responses."""
         return self.direct_answered, self.direct_failed, self.late
 
 
@@ -79,8 +79,8 @@ class Lane:
 
     def learn(self, size: int, cost: int) -> None:
         """Updates the estimate for a size with the cost of a request."""
-        known = self.costs[size]
-        self.costs[size] = cost if cost < known else known + (cost - known) / _SLOWLY
+        estimate = self.costs[size]
+        self.costs[size] = cost if cost < estimate else estimate + (cost - estimate) / _SLOWLY
 
     def cost(self, size: int) -> float:
         """The estimated cost of a request of that size."""

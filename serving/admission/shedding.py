@@ -18,17 +18,17 @@ _PERIOD_S = 0.01
 
 
 class LoopLag:
-    """Calls ``heard`` with the lag of the event loop (µs) while there are requests.
+    """Calls ``on_lag`` with the lag of the event loop (µs) while there are requests.
 
     The lag is how late a timer fires, but at most the CPU time that the loop used. On a busy
     machine, timers of idle processes are late as well, but refusing requests would not help.
-    ``heard`` returns whether to measure again even if no more requests arrive.
+    ``on_lag`` returns whether to measure again even if no more requests arrive.
     """
 
-    __slots__ = ("_due", "_heard", "_used", "is_watching")
+    __slots__ = ("_due", "_on_lag", "_used", "is_watching")
 
-    def __init__(self, heard: Callable[[int], bool]) -> None:
-        self._heard = heard
+    def __init__(self, on_lag: Callable[[int], bool]) -> None:
+        self._on_lag = on_lag
         self._due = self._used = 0.0
         self.is_watching = False
 
@@ -44,7 +44,7 @@ class LoopLag:
     def _measure(self, loop: asyncio.AbstractEventLoop) -> None:
         self.is_watching = False
         late, worked = loop.time() - self._due, time.thread_time() - self._used
-        if self._heard(int(max(min(late, worked), 0.0) * SECOND)):
+        if self._on_lag(int(max(min(late, worked), 0.0) * SECOND)):
             self._arm(loop)
 
 
@@ -72,20 +72,20 @@ class Shedding:
         self.is_calm = True
         self._open = RANKS
         self._since = 0
-        self._least = 0
+        self._min_wait = 0
         self._ends = 0
 
     def heard(self, wait: int, now: int) -> None:
         """Records how long a request has waited for its turn."""
         self.wait = wait
         if not self._ends - _INTERVAL <= now < self._ends + _INTERVAL + wait:
-            self._least, self._ends = wait, now + _INTERVAL
+            self._min_wait, self._ends = wait, now + _INTERVAL
             return
-        self._least = min(self._least, wait)
+        self._min_wait = min(self._min_wait, wait)
         if now >= self._ends:
-            if self._least > TARGET:
+            if self._min_wait > TARGET:
                 self.close(self.open(now) - 1, now)
-            self._least, self._ends = wait, now + _INTERVAL
+            self._min_wait, self._ends = wait, now + _INTERVAL
 
     def open(self, now: int) -> int:
         """The number of open ranks, starting with rank 0."""

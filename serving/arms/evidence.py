@@ -1,4 +1,4 @@
-"""What the replicas have observed about the arms of a model."""
+"""Statistics that replicas collect about a model's arms."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 
 JsonAnswer = dict[str, Any]
 _SCORES = 1_000
-"""The latest scores of each arm that a replica keeps."""
+"""The number of recent scores that a replica retains per arm."""
 _COUNTED = ("requests", "failed", "degraded", "late")
 _log = logging.getLogger("tondo.serving")
 
@@ -33,10 +33,10 @@ class Tally:
     reason: str = ""
     scores: Sequence[float] = ()
 
-    def fail(self, why: str) -> None:
+    def fail(self, reason: str) -> None:
         """Counts a failure. Later ones often only say that the model is suspended."""
         self.failed += 1
-        self.reason = self.reason or why
+        self.reason = self.reason or reason
 
     def merge(self, other: Tally) -> Tally:
         """The sum of two tallies."""
@@ -50,12 +50,12 @@ class Tally:
         )
 
     def counts(self) -> dict[str, int]:
-        """The numbers of requests, without what was said about them."""
+        """Returns the request counters, without the failure reason and the scores."""
         return {name: getattr(self, name) for name in _COUNTED}
 
 
 class Evidence:
-    """Collects what happens to the arms of one split; slower answers than ``late_us`` are late."""
+    """Collects statistics for a split's arms. Responses slower than ``late_us`` are late."""
 
     def __init__(self, late_us: int = 0, model: str = "") -> None:
         self._model = model
@@ -64,33 +64,33 @@ class Evidence:
         self._scores = defaultdict[str, deque[float]](lambda: deque(maxlen=_SCORES))
 
     def observe(self, arm: str, answer: Callable[[], JsonAnswer]) -> JsonAnswer:
-        """Returns an answer of an arm, and counts it. Errors count only if passed to ``fail``."""
+        """Calls an arm and counts its response. Errors count only if passed to ``fail``."""
         started = perf_counter_ns()
-        answered = answer()
+        response = answer()
         tally = self._tallies[arm]
         tally.requests += 1
-        if answered["degradation"]["level"]:
+        if response["degradation"]["level"]:
             tally.degraded += 1
         if self._late_us and perf_counter_ns() - started > self._late_us * 1_000:
             tally.late += 1
-        if not is_complete(answered):
-            tally.fail("it answers with NaN or an infinite number")
-        return answered
+        if not is_complete(response):
+            tally.fail("it predicts NaN or infinity")
+        return response
 
     def fail(self, arm: str, error: Exception) -> None:
         """Counts a request that an arm failed to answer."""
         tally = self._tallies[arm]
         tally.requests += 1
         if not tally.reason:
-            about = {"model": self._model, "arm": arm}
-            _log.error("a version beside others failed", exc_info=error, extra=about)
+            context = {"model": self._model, "arm": arm}
+            _log.error("a version in a rollout or experiment failed", exc_info=error, extra=context)
         tally.fail(getattr(error, "what", f"{type(error).__name__}: {error}"))
 
     def compare(self, first: tuple[str, Sequence[Any]], second: tuple[str, Sequence[Any]]) -> None:
-        """Records what two arms answered to the same rows, if both answers are finite numbers."""
+        """Records two arms' predictions for the same rows, where both are finite numbers."""
         pairs = [p for p in zip(first[1], second[1], strict=True) if all(map(_is_number, p))]
-        for place, (arm, _) in enumerate((first, second)):
-            self._scores[arm].extend(pair[place] for pair in pairs)
+        for index, (arm, _) in enumerate((first, second)):
+            self._scores[arm].extend(pair[index] for pair in pairs)
 
     def data(self) -> dict[str, Any]:
         """The tallies so far, by arm, as JSON data."""
@@ -105,7 +105,7 @@ def _is_number(score: object) -> bool:
 
 
 def is_complete(answer: JsonAnswer) -> bool:
-    """Whether each prediction that is a single number is a finite one."""
+    """Whether all scalar predictions in a response are finite."""
     return all(isfinite(each) for each in answer["predictions"] if isinstance(each, float))
 
 

@@ -1,7 +1,7 @@
-"""Divides the requests for a model between its versions, by a sticky hash of a unit.
+"""Splits a model's traffic between its versions with a sticky hash.
 
-A unit is what keeps its version, such as a customer. Its place depends only on the salt and its own
-values, so a growing share only adds units.
+A unit, such as a customer, always gets the same version. Its hash depends only on the salt and its
+own values, so increasing an arm's traffic only adds units.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from typing import Any
 import orjson
 
 CURRENT = "champion"
-"""The arm of the version that answers whenever no other arm does."""
+"""The arm that serves all requests not assigned to another arm."""
 SHADOW = "shadow"
-"""The arm that scores requests but answers none."""
+"""The arm that scores requests without its predictions being returned."""
 CANARY = "canary"
-"""The arm that answers a growing share of units."""
+"""The arm that serves a growing fraction of units."""
 _PLACES = 1 << 64
 
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """The arms of a model beside its current version.
+    """A traffic split between a model's current version and its other arms.
 
     ``shares`` has the share of units that each arm answers; the current version answers the rest.
     With ``shadowed``, the arm ``shadow`` also scores a sample of the requests. ``by`` names the
     entity keys and request fields that identify a unit; all entity keys if it is empty. Answers
     that take longer than ``late_us`` count as late. The evidence about the arms belongs to one
-    ``stage``, and is collected anew in the next.
+    ``stage``, and is reset for the next.
 
     With an ``arm_salt``, ``salt`` only says which units take part, and this one which arm each of
     them gets, so that two experiments in a row do not treat the same units. An arm then answers
@@ -48,12 +48,12 @@ class Split:
     arm_salt: str = ""
 
     def data(self) -> dict[str, Any]:
-        """Converts it to JSON data."""
+        """Converts the split to JSON data."""
         return asdict(self)
 
     @classmethod
     def of(cls, data: Mapping[str, Any]) -> Split:
-        """Converts the result of ``data`` back."""
+        """Builds a split from its JSON data."""
         return cls(**{**data, "by": tuple(data["by"])})
 
 
@@ -63,7 +63,7 @@ def served_as(model: str, arm: str) -> str:
 
 
 def model_of(name: str) -> str:
-    """The model to which such a name belongs."""
+    """Returns the model name without its ``@arm`` suffix."""
     return name.rpartition("@")[0] or name
 
 
@@ -80,13 +80,13 @@ class Assignment:
             total += share
             self._bounds.append((round(total * _PLACES), arm))
         # Units before the first arm belong to the current version.
-        self._begins = self._bounds[0][0] if CURRENT in split.shares else 0
+        self._start = self._bounds[0][0] if CURRENT in split.shares else 0
 
     def arm_of(self, rows: Sequence[Mapping[str, object]], keys: Sequence[str]) -> str:
-        """The arm for a request, given its rows and the names of the entity keys.
+        """Returns the arm for a request, given its rows and the entity key names.
 
-        If its units belong to several arms, it is that of the current version. No unit without a
-        share is ever answered by another one.
+        A request whose units belong to several arms goes to the current version, so no unit is
+        exposed to a new version that it was not assigned to.
         """
         if not self._bounds or not rows:
             return CURRENT
@@ -101,11 +101,11 @@ class Assignment:
         return arm if all(self._of(other) == arm for other in others) else CURRENT
 
     def _of(self, unit: bytes) -> str:
-        place, ends = _place(unit, self._key), self._bounds[-1][0]
-        if self._arm_key is not None and self._begins <= place < ends:
-            drawn = _place(unit, self._arm_key) * (ends - self._begins) // _PLACES
-            place = self._begins + drawn
-        return next((arm for bound, arm in self._bounds if place < bound), CURRENT)
+        position, end = _place(unit, self._key), self._bounds[-1][0]
+        if self._arm_key is not None and self._start <= position < end:
+            offset = _place(unit, self._arm_key) * (end - self._start) // _PLACES
+            position = self._start + offset
+        return next((arm for bound, arm in self._bounds if position < bound), CURRENT)
 
 
 def _key(salt: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Answers requests with the arms of a split, and collects the evidence."""
+"""Routes requests to a split's arms and collects statistics about them."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from tondo.serving.capacity.cpu_affinity import roam
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 
 _REST = 49
-"""After each request, shadows rest for so many times as long: they take 2% of a core.
+"""Shadows pause for this multiple of each request's duration, so they use 2% of a core.
 
-Under load a request takes longer, and so does the rest.
+Under load a request takes longer, and so does the pause.
 """
 
 
@@ -30,13 +30,13 @@ class Shadows:
         self._thread: ThreadPoolExecutor | None = None
 
     def submit(self, work: Callable[[], object]) -> None:
-        """Does the work soon."""
+        """Queues work on the shadow thread."""
         self._thread = self._thread or ThreadPoolExecutor(1, "tondo:shadow", initializer=roam)
         self._thread.submit(work)
 
 
 class ShadowTurns:
-    """The turns of one shadow. Each of several gets its part of the time."""
+    """Rate-limits one shadow. Multiple shadows split the time budget equally."""
 
     def __init__(self, shadows: Shadows) -> None:
         self._shadows = shadows
@@ -44,31 +44,31 @@ class ShadowTurns:
         self._free_at = 0
 
     def offer(self, work: Callable[[], object]) -> None:
-        """Does the work soon, or not at all if it is not this shadow's turn. Ignores its errors."""
+        """Queues work unless the shadow is busy or pausing. Errors are ignored."""
         if self._is_busy or perf_counter_ns() < self._free_at:
             return
         self._is_busy = True
         self._shadows.submit(lambda: self._do(work))
 
     def _do(self, work: Callable[[], object]) -> None:
-        begun = perf_counter_ns()
+        started = perf_counter_ns()
         with suppress(Exception):
             work()
         ended = perf_counter_ns()
-        self._free_at = ended + _REST * self._shadows.count * (ended - begun)
+        self._free_at = ended + _REST * self._shadows.count * (ended - started)
         self._is_busy = False
 
 
 _FEW = 32
-"""Shadows score at most so many rows of a request, because more would block the interpreter."""
+"""The maximum number of rows that a shadow scores per request. More would hold the GIL."""
 Ask = Callable[[str, int | None], JsonAnswer]
-"""Answers with the model of a name, only the first rows if a number is given."""
+"""Predicts with the named model, optionally limited to the first N rows."""
 Load = Callable[[DesiredModel], object]
-"""Begins to load a model."""
+"""Starts loading a model."""
 
 
 class Trial:
-    """A split in force since ``since`` (UTC µs)."""
+    """A traffic split that has been active since ``since`` (UTC µs)."""
 
     def __init__(self, split: Split, shadows: Shadows, load: Load, since: int) -> None:
         self.split = split
@@ -81,7 +81,7 @@ class Trial:
     def answer(
         self, rows: Sequence[Mapping[str, object]], keys: Sequence[str], ask: Ask
     ) -> JsonAnswer:
-        """The answer of the arm that the rows belong to, or of the current version if it fails.
+        """Predicts with the rows' arm, falling back to the current version on failure.
 
         A request that the current version cannot answer either says nothing about the arm.
         Otherwise one caller's bad requests could end a rollout.
@@ -95,16 +95,16 @@ class Trial:
                     return answer
             except NeedsThread:
                 raise
-            except NotLoaded as absent:
-                self._load(absent.desired)
+            except NotLoaded as not_loaded:
+                self._load(not_loaded.desired)
             except DeadlinePassed as error:
                 self._missed_deadline(arm, error, started)
             except Exception as error:
                 failure = error
-        scored: Sequence[Any] = ()
+        baseline: Sequence[Any] = ()
         try:
             answer = self._observed(CURRENT, ask)
-            scored = answer["predictions"][:_FEW]
+            baseline = answer["predictions"][:_FEW]
             if failure is not None:
                 self._evidence.fail(arm, failure)
             return answer
@@ -115,30 +115,32 @@ class Trial:
                 self._evidence.fail(CURRENT, error)
             raise
         finally:
-            if self.split.shadowed:  # also if the new version is there to mend the current one
-                self._turns.offer(partial(self._score, ask, scored))
+            if self.split.shadowed:  # also if the new version is meant to fix the current one
+                self._turns.offer(partial(self._score, ask, baseline))
 
     def data(self) -> dict[str, Any]:
         """The evidence so far, as JSON data."""
         return {"stage": self.split.stage, "since": self._since, "arms": self._evidence.data()}
 
-    def _observed(self, arm: str, ask: Ask, most: int | None = None) -> JsonAnswer:
-        return self._evidence.observe(arm, partial(ask, served_as(self.split.model, arm), most))
+    def _observed(self, arm: str, predict: Ask, max_rows: int | None = None) -> JsonAnswer:
+        return self._evidence.observe(
+            arm, partial(predict, served_as(self.split.model, arm), max_rows)
+        )
 
     def _missed_deadline(self, arm: str, error: DeadlinePassed, started: int) -> None:
         """Counts a failure, unless the client allowed less time than the SLO does."""
         if perf_counter_ns() - started >= self.split.late_us * 1_000:
             self._evidence.fail(arm, error)
 
-    def _score(self, ask: Ask, scored: Sequence[Any]) -> None:
+    def _score(self, predict: Ask, baseline: Sequence[Any]) -> None:
         try:
-            shadow = self._observed(SHADOW, ask, _FEW)
-        except NotLoaded as absent:
-            self._load(absent.desired)
+            shadow = self._observed(SHADOW, predict, _FEW)
+        except NotLoaded as not_loaded:
+            self._load(not_loaded.desired)
             return
         except Exception as error:
-            if scored:  # else the current version has failed too
+            if baseline:  # else the current version has failed too
                 self._evidence.fail(SHADOW, error)
             return
-        if scored:
-            self._evidence.compare((SHADOW, shadow["predictions"]), (CURRENT, scored))
+        if baseline:
+            self._evidence.compare((SHADOW, shadow["predictions"]), (CURRENT, baseline))

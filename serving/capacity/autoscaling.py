@@ -14,40 +14,40 @@ from typing import Any
 METRIC = "tondo_busy_share"
 """The metric that replicas report: the seconds of work that they receive per second."""
 IMPORTANT = "tondo_has_important_model"
-"""What they report besides: 1 if they have a model of tier 1 or 2."""
+"""The metric that is 1 if a replica serves a model of tier 1 or 2."""
 SHARE = 0.6
 """The target load of a replica, as a share of one core. The rest is for bursts of requests."""
 
 Wishes = Sequence[tuple[float, int]]
-"""How many replicas were needed, and from which time (s) on, oldest first."""
+"""The history of required replica counts as (start time in s, count), oldest first."""
 
 
-def needed(busy: float, least: int, most: int) -> int:
-    """The number of replicas for so many seconds of work per second, within the bounds."""
-    return min(max(math.ceil(busy / SHARE), least), most)
+def needed(busy: float, minimum: int, maximum: int) -> int:
+    """Returns the replica count for ``busy`` seconds of work per second, within the bounds."""
+    return min(max(math.ceil(busy / SHARE), minimum), maximum)
 
 
-def remembered(wishes: Wishes, wish: int, now: float, longest: float) -> Wishes:
-    """Adds the current number, and drops those that ended more than ``longest`` seconds ago."""
-    if not wishes or wishes[-1][1] != wish:
-        wishes = [*wishes, (now, wish)]
-    over = sum(ended <= now - longest for _, (ended, _) in pairwise(wishes))
-    return wishes[over:]
+def remembered(history: Wishes, count: int, now: float, window_s: float) -> Wishes:
+    """Appends a replica count to the history, and drops entries older than ``window_s``."""
+    if not history or history[-1][1] != count:
+        history = [*history, (now, count)]
+    expired = sum(ended <= now - window_s for _, (ended, _) in pairwise(history))
+    return history[expired:]
 
 
-def settled(wishes: Wishes, there: int, now: float, up_s: float, down_s: float) -> int:
-    """The number of replicas to run, given that ``there`` are running.
+def settled(history: Wishes, current: int, now: float, up_s: float, down_s: float) -> int:
+    """The number of replicas to run, given that ``current`` are running.
 
     It rises to the smallest number needed within the last ``up_s`` seconds, and falls to the
     largest number needed within the last ``down_s``, so that short changes of load have no effect.
     """
-    return max(min(_lately(wishes, now - up_s)), min(there, max(_lately(wishes, now - down_s))))
+    return max(min(_lately(history, now - up_s)), min(current, max(_lately(history, now - down_s))))
 
 
-def _lately(wishes: Wishes, since: float) -> list[int]:
-    """The numbers that were needed at some time after ``since``."""
-    past = [wish for (_, wish), (ended, _) in pairwise(wishes) if ended > since]
-    return [*past, wishes[-1][1]]
+def _lately(history: Wishes, since: float) -> list[int]:
+    """Returns the replica counts that were required after ``since``."""
+    past = [count for (_, count), (ended, _) in pairwise(history) if ended > since]
+    return [*past, history[-1][1]]
 
 
 class ByBusyTime:
@@ -61,17 +61,20 @@ class ByBusyTime:
         self._down_s = down_s
         self._redundant = redundant
 
-    def __call__(self, seen: Any) -> tuple[int, dict[str, Any]]:
+    def __call__(self, context: Any) -> tuple[int, dict[str, Any]]:
         """The number of replicas and the new policy state, from an ``AutoscalingContext``."""
-        there, now = seen.target_num_replicas, seen.current_time
-        busy = seen.aggregated_metrics.get(METRIC)
+        current, now = context.target_num_replicas, context.current_time
+        busy = context.aggregated_metrics.get(METRIC)
         if not busy:
-            return there, seen.policy_state  # no replica has reported yet
-        least, most = seen.capacity_adjusted_min_replicas, seen.capacity_adjusted_max_replicas
-        if any(seen.aggregated_metrics.get(IMPORTANT, {}).values()):
-            least = max(least, self._redundant)
+            return current, context.policy_state  # no replica has reported yet
+        minimum, maximum = (
+            context.capacity_adjusted_min_replicas,
+            context.capacity_adjusted_max_replicas,
+        )
+        if any(context.aggregated_metrics.get(IMPORTANT, {}).values()):
+            minimum = max(minimum, self._redundant)
         # A restarted controller has no history, and assumes that the current number was needed.
-        before = seen.policy_state.get("wishes") or [(now, there)]
-        wish = needed(sum(busy.values()), least, most)
-        wishes = remembered(before, wish, now, max(self._up_s, self._down_s))
-        return settled(wishes, there, now, self._up_s, self._down_s), {"wishes": wishes}
+        before = context.policy_state.get("wishes") or [(now, current)]
+        count = needed(sum(busy.values()), minimum, maximum)
+        history = remembered(before, count, now, max(self._up_s, self._down_s))
+        return settled(history, current, now, self._up_s, self._down_s), {"wishes": history}

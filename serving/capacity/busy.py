@@ -32,10 +32,10 @@ class BusyLoop:
         self.answering = self.refused = 0
         self.is_stuck = False
 
-    def worked(self, begun: int, ended: int) -> None:
+    def worked(self, started: int, ended: int) -> None:
         """Records that the loop was busy with a request between two times (ns)."""
-        self.answering += ended - begun
-        if ended - begun > _LONG_NS:
+        self.answering += ended - started
+        if ended - started > _LONG_NS:
             self._busy_until = ended
             if not self.is_stuck:
                 self.is_stuck = True

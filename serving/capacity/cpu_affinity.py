@@ -56,7 +56,7 @@ def waited_ns() -> int:
 
 
 class Seat:
-    """The core of the calling thread, which is exchanged for another if it is busy.
+    """Pins the calling thread to a core, and moves it if that core is contended.
 
     An abstract socket, which disappears with its process, marks a core as taken. Containers do not
     see each other's sockets, so two loops can share a core. Each of them then moves with a
@@ -78,7 +78,7 @@ class Seat:
         self.core: int | None = None
 
     def look(self) -> None:
-        """Takes a core, or another one if this one is busy, and checks again after 10 s."""
+        """Claims a core, or moves off a contended one, and checks again after 10 s."""
         waited, before = self._waited(), self._before
         self._before = waited
         is_busy = waited - before > _MOST_WAITING * _CHECK_S * 1e9
@@ -100,10 +100,10 @@ class Seat:
 
     def _unpin_threads(self) -> None:
         """Releases threads that libraries started from the loop, and which inherited its core."""
-        mine = threading.get_native_id()
+        current = threading.get_native_id()
         for thread in map(int, os.listdir("/proc/self/task")):
             with contextlib.suppress(OSError):  # the thread has ended
-                if thread != mine and os.sched_getaffinity(thread) == {self.core}:
+                if thread != current and os.sched_getaffinity(thread) == {self.core}:
                     os.sched_setaffinity(thread, self._cores)
 
 
@@ -118,18 +118,18 @@ def _claimed(name: str) -> socket.socket | None:
 
 
 def _spread(cores: Iterable[int]) -> list[int]:
-    """In random order, but second hyperthreads come last, because they share the core's caches."""
+    """Shuffles cores, with second hyperthreads last because they share a core's caches."""
     return sorted(cores, key=lambda core: (_siblings(core).index(core), random.random()))
 
 
 def _siblings(core: int) -> list[int]:
     """The logical CPUs of the same physical core; only ``core`` itself if they are not known."""
     try:
-        listed = Path(_SIBLINGS.format(core)).read_text().strip()
+        cpu_list = Path(_SIBLINGS.format(core)).read_text().strip()
     except OSError:
         return [core]
     siblings: list[int] = []
-    for part in listed.split(","):
+    for part in cpu_list.split(","):
         first, _, last = part.partition("-")
         siblings.extend(range(int(first), int(last or first) + 1))
     return siblings

@@ -13,12 +13,12 @@ from tondo.serving.arms.split import model_of
 
 SHARED = 0
 Whose = int | str
-"""What replicas are for: a tier, one model by its name, or all others (``SHARED``)."""
+"""Identifies a replica group: a tier number, a model name or ``SHARED``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The tiers with dedicated replicas (``apart``), and what this replica is for (``mine``)."""
+    """The tiers with dedicated replicas (``apart``) and this replica's group (``mine``)."""
 
     apart: frozenset[int] = frozenset()
     mine: Whose = SHARED
@@ -28,7 +28,7 @@ class Place:
         return self.mine == (model_of(model) if isinstance(self.mine, str) else self.of(tier))
 
     def of(self, tier: int) -> int:
-        """The replicas that serve a tier."""
+        """Returns the replica group that serves a tier."""
         return tier if tier in self.apart else SHARED
 
 
@@ -36,9 +36,9 @@ EVERYWHERE = Place()
 """All replicas serve all tiers."""
 
 
-def path_of(place: Whose) -> str:
+def path_of(group: Whose) -> str:
     """The path prefix of a tier's replicas. Those of a single model have none."""
-    return f"/t{place}" if place and isinstance(place, int) else ""
+    return f"/t{group}" if group and isinstance(group, int) else ""
 
 
 OWN = "tondo-own-"
@@ -51,9 +51,9 @@ _PLAIN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """What each dedicated replica needs of its machine: GPUs, also a part of one, and memory (GB).
+    """The resources of each dedicated replica: GPUs (may be fractional) and memory (GB).
 
-    ``gpu_type`` is Ray's name for them, such as ``A10G``.
+    ``gpu_type`` is Ray's accelerator type, such as ``A10G``.
     """
 
     gpus: float = 0
@@ -66,7 +66,7 @@ NOTHING = Needs()
 
 @dataclass(frozen=True, slots=True)
 class Own:
-    """The dedicated replicas of a model: Serve's state of the application, and how many run.
+    """The state of a model's dedicated Serve application, and its running replica count.
 
     ``is_asked`` says whether HAProxy sends the model's requests to them or to the shared ones, and
     ``needs`` what they were started with.
@@ -79,12 +79,12 @@ class Own:
 
     @property
     def is_ready(self) -> bool:
-        """Whether all of them have loaded the model."""
+        """Whether all replicas have loaded the model."""
         return self.state == _READY
 
     @property
     def has_failed(self) -> bool:
-        """Whether none is running, because all of them died or could not start."""
+        """Whether all replicas have died or failed to start."""
         return self.state in _FAILED and not self.running
 
 

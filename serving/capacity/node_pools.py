@@ -1,4 +1,4 @@
-"""Which nodes of a cluster may have replicas, and the actors that replicas need."""
+"""Selects the nodes that may run replicas and their supporting actors."""
 
 POOL = "tondo-pool"
 FOR_SERVING = {
@@ -6,7 +6,7 @@ FOR_SERVING = {
     "tondo-spot": "!true",
     "ray.io/market-type": "!spot",
 }
-"""Ray's selector for all nodes but those for other work, and those that may be taken away.
+"""A Ray label selector that excludes training, batch and spot nodes.
 
 Nodes without labels may have replicas.
 """

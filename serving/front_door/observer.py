@@ -28,7 +28,7 @@ _READ_S = 0.05
 """Reading at intervals is cheaper than waking up for each line."""
 _PROBE_S, _RETRY_S, _TIMEOUT_S = 0.5, 0.01, 5.0
 _SUSPENDED = 30 * SECOND
-"""If so much time passes between two probes, the machine was not running."""
+"""A gap this long between two probes means that the machine was suspended."""
 _PERIODS = 1_000
 _log = logging.getLogger("tondo.serving")
 
@@ -58,7 +58,7 @@ class Observer:
             thread.start()
 
     def deploy(self, deployed: Deployed) -> None:
-        """Replaces the names whose failures count."""
+        """Sets the models and chains whose failures are counted."""
         with self._lock:
             self._counts.deploy(deployed)
 
@@ -119,8 +119,8 @@ class Observer:
         with self._lock:
             now = max(self._clock.now(), self._probed_at)
             if is_up:
-                goes_on = self._is_up and now - self._probed_at < _SUSPENDED
-                self._up.append((self._up.pop()[0] if goes_on else now, now))
+                continues = self._is_up and now - self._probed_at < _SUSPENDED
+                self._up.append((self._up.pop()[0] if continues else now, now))
             self._is_up, self._probed_at = is_up, now
 
 

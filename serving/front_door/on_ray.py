@@ -67,7 +67,7 @@ class PublishingObserver:
                 if (deployed := _SHARED.get(_DEPLOYED)) and deployed != self._deployed:
                     self._observer.deploy(orjson.loads(deployed))
                     self._deployed = deployed
-            except Exception as error:  # while Ray's head is away; the next report has everything
+            except Exception as error:  # while Ray's head is down; the next report has everything
                 if warned != str(error):
                     warned = str(error)
                     _log.warning("could not publish the front door's counts: %s", error)

@@ -1,4 +1,4 @@
-"""What one process has observed of prediction requests since its start."""
+"""Cumulative statistics about the prediction requests that one process has seen."""
 
 from __future__ import annotations
 
@@ -27,5 +27,5 @@ class Report:
 
     @classmethod
     def decoded(cls, content: bytes) -> Report:
-        """Converts the result of ``encoded`` back."""
+        """Parses a report from JSON."""
         return cls(**orjson.loads(content))

@@ -16,7 +16,7 @@ from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredState
 
 Deployed = Mapping[str, int]
-"""The promised latency (µs) of each model and chain that replicas should serve."""
+"""The latency SLO (µs) of each model and chain that replicas should serve."""
 
 _LINE = re.compile(rb"(-?\d+) (\S\S) (-?\d+) (\S+) (\S+)")
 _PREDICTION = re.compile(
@@ -30,7 +30,7 @@ _EXCLUDED, _UPLOADING = b"excluded", b"uploading"
 
 
 def deployed_in(state: DesiredState) -> Deployed:
-    """The models and chains of a desired state, with their promised latencies."""
+    """The models and chains of a desired state, with their latency SLOs."""
     names = dict.fromkeys((model.name for model in state.models), ServingPolicy("").late_us)
     return names | {policy.model: policy.late_us for policy in state.policies}
 
@@ -49,7 +49,7 @@ class RequestCounts:
         self._serving: set[str] = set()
 
     def deploy(self, deployed: Deployed) -> None:
-        """Replaces the names whose failures count."""
+        """Sets the models and chains whose failures are counted."""
         self._deployed = deployed
         self._serving &= deployed.keys()
 

@@ -1,4 +1,4 @@
-"""Converts a single input tensor from the layout that a client states to that of the model.
+"""Converts an input tensor from the client's column layout to the model's.
 
 The order of columns and the codes of categories can change with every version. A client that
 sends the ``columns`` and ``categories`` that it read from the metadata is not affected.
@@ -30,28 +30,30 @@ def in_model_layout(
     if "columns" in parameters:
         # Indexing alone returns a column-major array, and runtimes get row-major ones elsewhere.
         numbers = np.ascontiguousarray(numbers[:, column_order(parameters, columns)])
-    stated = parameters.get("categories")
-    if stated is not None and not (isinstance(stated, dict) and stated.keys() == codes.keys()):
+    categories = parameters.get("categories")
+    if categories is not None and not (
+        isinstance(categories, dict) and categories.keys() == codes.keys()
+    ):
         names = ", ".join(codes) or "none"
         raise BadInput(f"categories must name the model's categorical columns ({names})", _HINT)
-    for name, known in codes.items():
+    for name, model_codes in codes.items():
         column = numbers[:, columns.index(name)]
-        if isinstance(stated, dict):
-            _recode(name, column, _names(stated[name], f"categories.{name}"), known)
+        if isinstance(categories, dict):
+            _recode(name, column, _names(categories[name], f"categories.{name}"), model_codes)
         else:
-            _check_codes(name, column, len(known))
+            _check_codes(name, column, len(model_codes))
     return numbers
 
 
 def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> list[int]:
-    """Where the tensor has each column of the model. Raises BadInput if it has other columns."""
+    """Returns each model column's index in the tensor. Raises BadInput if the columns differ."""
     if "columns" not in parameters:
         return list(range(len(columns)))
-    stated = _names(parameters["columns"], "columns")
-    if sorted(stated) != sorted(columns):
-        what = f"the input has the columns {', '.join(stated)}"
+    client_columns = _names(parameters["columns"], "columns")
+    if sorted(client_columns) != sorted(columns):
+        what = f"the input has the columns {', '.join(client_columns)}"
         raise BadInput(f"{what}, but the model reads {', '.join(columns)}", _HINT)
-    indexes = {name: index for index, name in enumerate(stated)}
+    indexes = {name: index for index, name in enumerate(client_columns)}
     return [indexes[name] for name in columns]
 
 
@@ -62,20 +64,23 @@ def _names(value: object, parameter: str) -> list[str]:
 
 
 def _recode(
-    name: str, column: NDArray[np.float64], stated: Sequence[str], known: Mapping[str, int]
+    name: str,
+    column: NDArray[np.float64],
+    categories: Sequence[str],
+    model_codes: Mapping[str, int],
 ) -> None:
     """Replaces the client's codes in place, as if it had sent the categories as text."""
-    _check_codes(name, column, len(stated))
-    own_codes = np.array(list(map(code_of(known), stated)), np.float64)  # None becomes NaN
+    _check_codes(name, column, len(categories))
+    mapping = np.array(list(map(code_of(model_codes), categories)), np.float64)  # None becomes NaN
     is_present = ~np.isnan(column)
-    column[is_present] = own_codes[column[is_present].astype(np.intp)]
+    column[is_present] = mapping[column[is_present].astype(np.intp)]
 
 
 def _check_codes(name: str, values: NDArray[np.float64], count: int) -> None:
-    """Raises BadInput for a number that is no code, which a model would take for another text."""
-    known = np.isnan(values) | ((values >= 0) & (values < count) & (values == np.floor(values)))
-    if not known.all():
+    """Raises BadInput for an invalid code, which the model would read as another category."""
+    is_valid = np.isnan(values) | ((values >= 0) & (values < count) & (values == np.floor(values)))
+    if not is_valid.all():
         raise BadInput(
-            f"{values[~known][0]:g} is not a code of the column {name!r}",
-            f"Send an index into its categories (0 to {count - 1}), or NaN for any other text.",
+            f"{values[~is_valid][0]:g} is not a code of the column {name!r}",
+            f"Send an index into its categories (0 to {count - 1}), or NaN for any other value.",
         )

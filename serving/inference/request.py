@@ -12,7 +12,7 @@ from tondo.serving.inputs.tensors import RawBytes, Tensor, read_tensor
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION
 
 OUTPUTS = (PREDICTION, PREDICTED_CLASS)
-"""The names of the outputs; only models of classes have the second."""
+"""The names of the outputs; only classifiers have the second."""
 _SHAPE = 'Send {"inputs": [{"name": …, "datatype": …, "shape": […], "data": […]}]}.'
 
 
@@ -20,7 +20,7 @@ _SHAPE = 'Send {"inputs": [{"name": …, "datatype": …, "shape": […], "data"
 class InferRequest:
     """A request: the client's id, tensors by name, and whether to return raw bytes.
 
-    ``outputs`` says the same for each output that is asked for; if it is empty, all are.
+    ``outputs`` has that flag for each requested output. If it is empty, all outputs are returned.
     """
 
     id: str
@@ -33,7 +33,10 @@ class InferRequest:
         """The number of rows. Raises BadInput if the tensors differ in it."""
         rows: set[int] = {tensor.values.shape[0] for tensor in self.tensors.values()}
         if len(rows) != 1:
-            raise BadInput(f"the inputs have {sorted(rows)} rows", "Send the same number in each.")
+            raise BadInput(
+                f"the inputs have {sorted(rows)} rows",
+                "Send the same number of rows in every input.",
+            )
         return rows.pop()
 
 
@@ -68,23 +71,23 @@ def checked_request(body: object, raw: RawBytes) -> InferRequest:
     """Converts parsed JSON to a request. ``raw`` has the tensors without data in the JSON."""
     if not isinstance(body, dict) or not isinstance(body.get("inputs"), list):
         raise BadInput("the body has no list of inputs", _SHAPE)
-    tensors = [read_tensor(one, raw) for one in body["inputs"]]
+    tensors = [read_tensor(item, raw) for item in body["inputs"]]
     raw.end()
-    named = {tensor.name: tensor for tensor in tensors}
-    if len(named) < len(tensors):
+    by_name = {tensor.name: tensor for tensor in tensors}
+    if len(by_name) < len(tensors):
         raise BadInput("two inputs have the same name")
     binary = bool(_parameters(body).get("binary_data_output", False))
-    return InferRequest(_id(body), named, binary, _outputs(body, binary))
+    return InferRequest(_id(body), by_name, binary, _outputs(body, binary))
 
 
-def _json_size(header: bytes, whole: int) -> int:
+def _json_size(header: bytes, body_size: int) -> int:
     if not header:
-        return whole
+        return body_size
     size = int(header) if header.isdigit() else -1
-    if not 0 <= size <= whole:
+    if not 0 <= size <= body_size:
         raise BadInput(
             f"Inference-Header-Content-Length is {header.decode('latin-1')!r}, "
-            f"but the body has {whole} bytes"
+            f"but the body has {body_size} bytes"
         )
     return size
 
@@ -97,7 +100,7 @@ def _id(body: Mapping[str, object]) -> str:
 
 
 def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
-    """The wanted outputs, and whether as raw bytes. Raises BadInput for unknown ones."""
+    """Maps each requested output to its binary flag. Raises BadInput for unknown outputs."""
     outputs = body.get("outputs") or []
     if not isinstance(outputs, list):
         raise BadInput("outputs is not a list", f'Send [{{"name": "{PREDICTION}"}}].')
@@ -105,7 +108,7 @@ def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
     for output in outputs:
         name = output.get("name") if isinstance(output, dict) else output
         if name not in OUTPUTS:
-            raise BadInput(f"there is no output {name!r}", near_names(str(name), [*OUTPUTS]))
+            raise BadInput(f"unknown output {name!r}", near_names(str(name), [*OUTPUTS]))
         parameters = _parameters(output)
         if parameters.get("classification"):
             raise BadInput(

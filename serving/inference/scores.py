@@ -29,58 +29,58 @@ def matrix_of(
 ) -> NDArray[np.float32]:
     """The float32 matrix (rows, columns) of one tensor ``features``, or of one tensor per column.
 
-    Columns in ``codes`` have codes in the one tensor, and texts in a tensor of their own. Raises
+    Columns in ``codes`` are codes in the combined tensor, but strings in separate ones. Raises
     BadInput if columns are missing, unknown, of another type or of different lengths.
     """
-    whole = tensors.get(INPUT)
-    if whole is not None and len(tensors) == 1 and columns != (INPUT,):
-        return _checked(whole, columns, codes)
+    tensor = tensors.get(INPUT)
+    if tensor is not None and len(tensors) == 1 and columns != (INPUT,):
+        return _checked(tensor, columns, codes)
     hint = f"Send all {len(columns)} columns as one tensor {INPUT!r}, or one tensor for each."
     return _joined(_chosen(tensors, columns, [INPUT, *columns], hint), codes)
 
 
 def tokens_of(tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]) -> NDArray[np.float32]:
-    """The matrix of a model that reads whole texts, from one tensor for each.
+    """Builds a text model's token matrix from one tensor per text column.
 
-    Raises BadInput if one is missing, unknown, without texts or of another length.
+    Raises BadInput if an input is missing or unknown, or has the wrong type or length.
     """
     names = tuple(texts)
-    inputs = _chosen(tensors, names, names, "Send one tensor for each text.")
+    inputs = _chosen(tensors, names, names, "Send one tensor for each text column.")
     rows = len(inputs[0].values)
     for tensor in inputs:
         if tensor.datatype != TEXT:
-            what = f"input {tensor.name!r} has numbers, not texts ({TEXT})"
-            raise BadInput(what, f"Send texts ({TEXT}).")
+            what = f"input {tensor.name!r} has numbers, not strings ({TEXT})"
+            raise BadInput(what, f"Send strings ({TEXT}).")
         _check_shape(tensor, rows)
     return np.hstack([texts[tensor.name](tensor.values.ravel().tolist()) for tensor in inputs])
 
 
 def values_of(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArray[Any]:
-    """The values for a model with code of its own, from one tensor for each column.
+    """Builds a custom-code model's input from one tensor per column.
 
-    Raises BadInput if one is missing, unknown, of another type or of another length.
+    Raises BadInput if an input is missing or unknown, or has the wrong type or length.
     """
     inputs = _chosen(tensors, tuple(kinds), tuple(kinds), "Send one tensor for each column.")
     rows = len(inputs[0].values)
     matrix = np.empty((rows, len(inputs)), object)
-    for place, (tensor, kind) in enumerate(zip(inputs, kinds.values(), strict=True)):
+    for index, (tensor, kind) in enumerate(zip(inputs, kinds.values(), strict=True)):
         if kind == "list":
             _check_lists(tensor, rows)
             for row, values in enumerate(tensor.values):
-                matrix[row, place] = values.tolist()
+                matrix[row, index] = values.tolist()
             continue
         _check_shape(tensor, rows)
-        matrix[:, place] = _checked_type(tensor, kind == "text").reshape(rows)
+        matrix[:, index] = _checked_type(tensor, kind == "text").reshape(rows)
     return matrix
 
 
 def _chosen(
-    tensors: Mapping[str, Tensor], names: tuple[str, ...], known: Sequence[str], hint: str
+    tensors: Mapping[str, Tensor], names: tuple[str, ...], valid_names: Sequence[str], hint: str
 ) -> list[Tensor]:
     """The tensors with these names, in order. Raises BadInput if others are sent."""
     unknown = [name for name in tensors if name not in names]
     if unknown:
-        raise BadInput(f"there is no input {unknown[0]!r}", near_names(unknown[0], known))
+        raise BadInput(f"unknown input {unknown[0]!r}", near_names(unknown[0], valid_names))
     missing = [name for name in names if name not in tensors]
     if missing:
         raise BadInput(f"input {missing[0]!r} is missing", hint)
@@ -103,16 +103,16 @@ def _check_lists(tensor: Tensor, rows: int) -> None:
         )
 
 
-def _checked(whole: Tensor, columns: tuple[str, ...], codes: Codes) -> NDArray[np.float32]:
-    values = whole.values
+def _checked(tensor: Tensor, columns: tuple[str, ...], codes: Codes) -> NDArray[np.float32]:
+    values = tensor.values
     if values.ndim != 2 or values.shape[1] != len(columns) or not len(values):
         raise BadInput(
             f"input {INPUT!r} has the shape {list(values.shape)}",
             f"Send the shape [rows, {len(columns)}], with columns in the order of the metadata.",
         )
-    if whole.datatype == TEXT:
-        raise BadInput(f"input {INPUT!r} has texts ({TEXT})", "Send one tensor for each column.")
-    return narrowed(in_model_layout(values, whole.parameters, columns, codes))
+    if tensor.datatype == TEXT:
+        raise BadInput(f"input {INPUT!r} has strings ({TEXT})", "Send one tensor for each column.")
+    return narrowed(in_model_layout(values, tensor.parameters, columns, codes))
 
 
 def _joined(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
@@ -125,9 +125,9 @@ def _joined(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
 
 
 def _checked_type(tensor: Tensor, is_text: bool) -> NDArray[Any]:
-    """The values of a tensor. Raises BadInput for texts instead of numbers, or the reverse."""
+    """Returns a tensor's values. Raises BadInput if it has the wrong type."""
     if (tensor.datatype == TEXT) != is_text:
-        numbers, texts = "numbers", f"texts ({TEXT})"
+        numbers, texts = "numbers", f"strings ({TEXT})"
         actual, expected = (numbers, texts) if is_text else (texts, numbers)
         raise BadInput(f"input {tensor.name!r} has {actual}, not {expected}", f"Send {expected}.")
     return tensor.values
@@ -138,13 +138,13 @@ def _numbers(tensor: Tensor, codes: Mapping[str, int] | None) -> NDArray[Any]:
     if codes is None:
         return values
     code = code_of(codes)
-    found = (code(text) for text in values.ravel())
-    return np.array([np.nan if each is None else each for each in found])
+    encoded = (code(text) for text in values.ravel())
+    return np.array([np.nan if each is None else each for each in encoded])
 
 
 @dataclass(frozen=True, slots=True)
 class Inferred:
-    """The scores of a request as the model's ``answer``, and its version, 0 for a constant."""
+    """The scores for an inference request. ``version`` is 0 for a fallback constant."""
 
     request: InferRequest
     name: str
@@ -165,7 +165,9 @@ class Inferred:
             return outputs
         for name in names:
             if name not in [output.name for output in outputs]:
-                raise BadInput(f"model {self.name!r} has no output {name!r}", "Leave it out.")
+                raise BadInput(
+                    f"model {self.name!r} has no output {name!r}", "Remove it from outputs."
+                )
         return [output for output in outputs if output.name in names]
 
     @property
@@ -205,12 +207,12 @@ def infer(
         scores = predictor.scores(name, model, matrix)
         return Inferred(request, name, str(model.version.version), scores, answer=model.answer)
     except Exception as error:
-        instead = None if version else predictor.constant(name, error)
-        if instead is None:
+        fallback = None if version else predictor.constant(name, error)
+        if fallback is None:
             raise
         request = request or read()
-        (constant,) = instead.predictions
-        return Inferred(request, name, "0", np.full(request.rows, constant), instead.degradation)
+        (constant,) = fallback.predictions
+        return Inferred(request, name, "0", np.full(request.rows, constant), fallback.degradation)
 
 
 def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> None:
@@ -225,7 +227,7 @@ def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> Non
 
 
 def ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:
-    """The model, in any version unless one is named. Raises Unavailable and UnknownModel."""
+    """Returns a served model, optionally by version. Raises Unavailable or UnknownModel."""
     refuse_unready(predictor.loaded.refused & {name})
     return predictor.model(name, version)
 
@@ -233,5 +235,5 @@ def ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:
 def refuse_unready(refused: frozenset[str]) -> None:
     """Raises Unavailable if there are models that cannot be served."""
     if refused:
-        named = ", ".join(sorted(refused))
-        raise Unavailable(f"not ready: {named}", "Run tondo why Deployment/… for the reason.")
+        names = ", ".join(sorted(refused))
+        raise Unavailable(f"not ready: {names}", "Run tondo why Deployment/… for the reason.")

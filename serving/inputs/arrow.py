@@ -25,7 +25,7 @@ ARROW = b"application/vnd.apache.arrow.stream"
 
 
 def get_ready() -> None:
-    """Creates a first array, because Arrow then imports pandas, which takes up to a second."""
+    """Triggers Arrow's lazy import of pandas, which takes up to a second."""
     pa.array([])
 
 
@@ -45,7 +45,7 @@ def read_table(body: bytes) -> pa.Table:
             f"the request has {table.num_rows} rows", f"Send at most {MAX_ROWS} at a time."
         )
     if not table.num_rows:
-        raise BadInput("the table has no rows", "Send at least one.")
+        raise BadInput("the table has no rows", "Send at least one row.")
     return table
 
 
@@ -58,7 +58,7 @@ def request_of(shape: RequestShape, table: pa.Table) -> Request:
     names = [field.name for field in (*shape.keys, *shape.fields)]
     unknown = [name for name in table.column_names if name not in names]
     if unknown:
-        raise BadInput(f"column {unknown[0]!r} is not known", near_names(unknown[0], names))
+        raise BadInput(f"unknown column {unknown[0]!r}", near_names(unknown[0], names))
     _refuse_duplicates(table)
     entities, request = _records(shape.keys, table), _records(shape.fields, table)
     return Request(tuple(map(Row, entities, request)), _time(table))
@@ -72,7 +72,7 @@ def request_to_any(table: pa.Table) -> Request:
 
 
 def tensors_of(table: pa.Table) -> dict[str, Tensor]:
-    """Converts each column to a tensor of texts or numbers, with NaN for numbers that are null."""
+    """Converts each column to a string or numeric tensor. Numeric nulls become NaN."""
     _refuse_duplicates(table)
     tensors = {}
     for name, column in zip(table.column_names, table.columns, strict=True):
@@ -89,9 +89,9 @@ def tensors_of(table: pa.Table) -> dict[str, Tensor]:
     return tensors
 
 
-def written(columns: Mapping[str, pa.Array], about: Mapping[str, str | bytes]) -> bytes:
-    """Writes a stream with these columns, and ``about`` as metadata of the schema."""
-    batch = pa.record_batch(dict(columns)).replace_schema_metadata(dict(about))
+def written(columns: Mapping[str, pa.Array], metadata: Mapping[str, str | bytes]) -> bytes:
+    """Writes a stream with these columns, and ``metadata`` as metadata of the schema."""
+    batch = pa.record_batch(dict(columns)).replace_schema_metadata(dict(metadata))
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, batch.schema) as stream:
         stream.write_batch(batch)
@@ -105,8 +105,8 @@ def _refuse_duplicates(table: pa.Table) -> None:
 
 
 def _time(table: pa.Table) -> int | None:
-    named = (table.schema.metadata or {}).get(b"at")
-    return None if named is None else parse_time(named.decode("latin-1"), '"at"')
+    raw_time = (table.schema.metadata or {}).get(b"at")
+    return None if raw_time is None else parse_time(raw_time.decode("latin-1"), '"at"')
 
 
 def _records(fields: Sequence[Field], table: pa.Table) -> list[dict[str, object]]:
@@ -153,11 +153,11 @@ def _texts(name: str, column: pa.ChunkedArray) -> list[str | None]:
 
 
 def _limit_texts(name: str, column: pa.ChunkedArray) -> None:
-    """Limits the total size of the texts, because many rows can refer to the same long text."""
+    """Limits a column's total string size, since many rows can refer to one long string."""
     sizes = map(_size_of_views if pa.types.is_string_view(column.type) else _size, column.chunks)
     size = sum(sizes)
     if size > MAX_BODY:
-        raise TooLarge(f"the texts of column {name!r} have {size:,} bytes", "Send fewer rows.")
+        raise TooLarge(f"the strings in column {name!r} take {size:,} bytes", "Send fewer rows.")
 
 
 def _size(chunk: pa.DictionaryArray) -> int:
@@ -166,10 +166,10 @@ def _size(chunk: pa.DictionaryArray) -> int:
 
 
 def _size_of_views(chunk: pa.Array) -> int:
-    """Adds up the lengths of the texts, which are the first 4 of the 16 bytes of each view."""
-    there = chunk.drop_null()
-    views = np.frombuffer(there.buffers()[1], "<i4").reshape(-1, 4)
-    return int(views[there.offset : there.offset + len(there), 0].sum(dtype=np.int64))
+    """Adds up the string lengths, which are the first 4 of the 16 bytes of each view."""
+    non_null = chunk.drop_null()
+    views = np.frombuffer(non_null.buffers()[1], "<i4").reshape(-1, 4)
+    return int(views[non_null.offset : non_null.offset + len(non_null), 0].sum(dtype=np.int64))
 
 
 _VERSION, _HEADER_TYPE, _HEADER, _CUSTOM = 0, 1, 2, 4
@@ -216,8 +216,8 @@ class _Table:
     def member(self, number: int) -> int:
         """The position of a member, or 0 if the table does not have it."""
         (size,) = struct.unpack_from("<H", self._data, self._offsets)
-        place = 4 + 2 * number
-        if place >= size:
+        position = 4 + 2 * number
+        if position >= size:
             return 0
-        (offset,) = struct.unpack_from("<H", self._data, self._offsets + place)
+        (offset,) = struct.unpack_from("<H", self._data, self._offsets + position)
         return self._start + offset if offset else 0

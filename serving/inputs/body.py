@@ -41,7 +41,7 @@ def parse_json(body: bytes, shape: str = _SHAPE) -> object:
     try:
         return json_text.parse_json(body)
     except JSONDecodeError as error:
-        hint = "Send a body: this one is empty." if not body.strip() else shape
+        hint = "The body is empty. Send a JSON object." if not body.strip() else shape
         raise BadInput(f"the body is not JSON: {error}", hint) from None
 
 
@@ -99,7 +99,7 @@ def _part(row: dict[str, object], name: str) -> Mapping[str, object]:
     return part
 
 
-def _refuse_unknown(fields: dict[str, object], known: tuple[str, ...]) -> None:
+def _refuse_unknown(fields: dict[str, object], allowed: tuple[str, ...]) -> None:
     for name in fields:
-        if name not in known:
-            raise BadInput(f"field {name!r} is not known", near_names(name, known))
+        if name not in allowed:
+            raise BadInput(f"unknown field {name!r}", near_names(name, allowed))

@@ -1,4 +1,4 @@
-"""Requests and replies, as all interfaces pass them to the functions that answer."""
+"""Protocol-independent request and reply types."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ JSON = b"application/json"
 
 @dataclass(frozen=True, slots=True)
 class ServedOperation:
-    """What an interface offers: its name in metrics, and the function that answers it.
+    """An API operation: its name in metrics and its handler function.
 
     An open operation needs no API key, and a cheap one no admission.
     """
@@ -32,7 +32,7 @@ UNKNOWN = ServedOperation("other", is_cheap=True)
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """A request as it is over HTTP, or as it would be if it came through another interface.
+    """A request in HTTP form. Other interfaces convert their requests to this form.
 
     ``arguments`` are those in the path. ``came`` is the arrival time (``perf_counter_ns``), 0 if it
     is not known. If the request needs an ASGI scope, that also has what is in ``more_scope``.
@@ -59,7 +59,7 @@ class Call:
         return bool(self.query) and b"explain=1" in self.query.split(b"&")
 
     def answer(self, predictor: Predictor) -> Any:
-        """The reply. Raises NotLoaded if a model is not in memory."""
+        """Runs the operation's handler. Raises NotLoaded if a model is not in memory."""
         return self.operation.answer(predictor, self)
 
 

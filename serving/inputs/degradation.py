@@ -1,4 +1,4 @@
-"""The degradation of an answer: its level, and the features that are affected.
+"""Describes how degraded a prediction is, and which features are affected.
 
 Level 0: all values are as they should be. Level 1: some are older than they should be. Level 2:
 some are defaults, or missing because they could not be computed. Level 3: some come from a
@@ -20,7 +20,7 @@ _LEVEL = {"stale": 1, "default": 2, "missing": 2, "snapshot": 3}
 
 @dataclass(frozen=True, slots=True)
 class Degradation:
-    """The level of an answer, and the problem of each affected feature.
+    """A prediction's degradation level, and the problem with each affected feature.
 
     At level 4, ``fallback`` is what answered instead of the model, and ``reason`` says why.
     ``snapshot`` is the time (UTC µs) of the oldest snapshot that was used.
@@ -46,7 +46,7 @@ NONE = Degradation()
 
 
 def degradation_of(outputs: Sequence[str], served: Sequence[Served]) -> Degradation:
-    """The degradation of an answer from these rows. For each feature, the worst row counts."""
+    """Returns a response's degradation, using the worst row for each feature."""
     if isinstance(served, ServedMany):
         return NONE
     degraded = [row for row in served if not row.is_plain and _is_degraded(row)]
@@ -55,7 +55,7 @@ def degradation_of(outputs: Sequence[str], served: Sequence[Served]) -> Degradat
     features: dict[str, str] = {}
     for row in degraded:
         _collect(outputs, row, features)
-    level = max(_LEVEL[what] for what in features.values())
+    level = max(_LEVEL[problem] for problem in features.values())
     return Degradation(level, features, snapshot=_oldest(degraded) if level == 3 else 0)
 
 
@@ -81,6 +81,6 @@ def _is_degraded(row: Served) -> bool:
 
 def _collect(outputs: Sequence[str], row: Served, features: dict[str, str]) -> None:
     for name, state, substitute in zip(outputs, row.states, row.substitutes, strict=True):
-        what = substitute if substitute != "none" else "missing" if state == "error" else ""
-        if what and _LEVEL[what] >= _LEVEL.get(features.get(name, ""), 0):
-            features[name] = what
+        problem = substitute if substitute != "none" else "missing" if state == "error" else ""
+        if problem and _LEVEL[problem] >= _LEVEL.get(features.get(name, ""), 0):
+            features[name] = problem

@@ -1,4 +1,4 @@
-"""Checks the types of the values in requests exactly, without guessing what was meant."""
+"""Strict type checks for request values."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def read_fields(fields: Sequence[Field], row: Mapping[str, object], what: str) -
         if type(value) not in expected.kinds:
             if value == value:
                 raise _wrong_type(expected, value, what)
-            value = None  # pandas has NaN for each value that it does not know
+            value = None  # pandas uses NaN for missing values of any type
         if expected.convert is not None and value is not None:
             value = _converted(expected, value, what)
         values[expected.name] = value
@@ -79,7 +79,7 @@ def read_fields(fields: Sequence[Field], row: Mapping[str, object], what: str) -
 def are_plain(fields: Sequence[Field], rows: Sequence[Mapping[str, object]]) -> bool:
     """Whether ``read_fields`` would return all of these rows as they are.
 
-    This looks at one field of all rows at a time. It may be false without need.
+    The check runs column by column and may give false negatives.
     """
     if {*map(len, rows)} != {len(fields)}:
         return False
@@ -101,7 +101,7 @@ def parse_time(text: object, what: str = "time") -> int:
     moment = _moment(text, what)
     if moment.tzinfo is None:
         raise BadInput(
-            f"{what} {text!r} has no offset from UTC",
+            f"{what} {text!r} has no UTC offset",
             "Add the offset: 2013-11-02T17:05:00Z or 2013-11-02T12:05:00-05:00.",
         )
     try:
@@ -113,16 +113,16 @@ def parse_time(text: object, what: str = "time") -> int:
 
 
 _MANY = 200
-"""With more names there are no suggestions: each comparison blocks other requests for 60 µs."""
+"""The most names to search for suggestions. Each comparison blocks the loop for 60 µs."""
 
 
 def near_names(name: str, known: Sequence[str]) -> str:
     """A hint with similar names, or with the first known ones if there are none."""
     if len(known) > _MANY:
         return f"Check the name: {len(known):,} others are known."
-    near = get_close_matches(name, known, n=3, cutoff=0.5)
-    if near:
-        return "Did you mean " + " or ".join(near) + "?"
+    matches = get_close_matches(name, known, n=3, cutoff=0.5)
+    if matches:
+        return "Did you mean " + " or ".join(matches) + "?"
     if not known:
         return "There are none yet."
     return "Known names: " + ", ".join(sorted(known)[:12]) + "."
@@ -210,12 +210,12 @@ def _wrong_type(expected: Field, value: object, what: str) -> BadInput:
 
 def _missing(expected: Field, row: Mapping[str, object], what: str) -> BadInput:
     names = list(row) if len(row) <= _MANY else []
-    near = get_close_matches(expected.name, names, n=1, cutoff=0.6)
-    also = f" The request has {near[0]!r} instead." if near else ""
-    return BadInput(f"{what} {expected.name!r} is missing", _expects(expected) + also)
+    matches = get_close_matches(expected.name, names, n=1, cutoff=0.6)
+    suggestion = f" The request has {matches[0]!r} instead." if matches else ""
+    return BadInput(f"{what} {expected.name!r} is missing", _expects(expected) + suggestion)
 
 
 def _unknown(fields: Sequence[Field], row: Mapping[str, object], what: str) -> BadInput:
-    known = [expected.name for expected in fields]
-    name = next(name for name in row if name not in known)
-    return BadInput(f"{what} {name!r} is not known", near_names(name, known))
+    field_names = [expected.name for expected in fields]
+    name = next(name for name in row if name not in field_names)
+    return BadInput(f"unknown {what} {name!r}", near_names(name, field_names))

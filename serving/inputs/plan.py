@@ -16,7 +16,7 @@ from tondo.serving.inputs.fields import EPOCH, Field, are_plain, field, read_fie
 from tondo.serving.results import ServedPosition, ServedProvenance
 
 _MANY = 32
-"""For fewer rows, it takes less time to check one after the other."""
+"""Below this row count, checking row by row is faster than column by column."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class RequestShape:
         if not self.replay:
             raise BadInput(
                 f'service {self.service!r} uses the wall clock and does not accept "at"',
-                'Leave "at" out, or define the service with clock="replay".',
+                'Remove "at", or define the service with clock="replay".',
             )
         return request.at
 

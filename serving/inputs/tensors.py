@@ -24,7 +24,7 @@ DATATYPES: Mapping[str, np.dtype[Any]] = {
 }
 """The numeric datatypes."""
 TEXT = "BYTES"
-"""The datatype of texts. Raw, each has its length in UTF-8 as 4 bytes before it."""
+"""The string datatype. In binary form, each UTF-8 string has a 4-byte length prefix."""
 _MAX_RANK = 8
 _LENGTH = struct.Struct("<I")
 _NUMBERS = {int, float, bool, type(None)}
@@ -34,7 +34,7 @@ _NUMBERS = {int, float, bool, type(None)}
 class Tensor:
     """A named array; ``values`` has the tensor's shape and the datatype's dtype.
 
-    Texts are objects: ``str``, or None for one that is missing.
+    Strings are stored as objects: ``str``, or None if missing.
     """
 
     name: str
@@ -97,14 +97,14 @@ def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
 
 
 def text_array(texts: Sequence[object]) -> NDArray[np.object_]:
-    """An array of these texts. Otherwise NumPy would make each as wide as the longest one."""
+    """Returns an object array of strings, so that NumPy does not pad them to one width."""
     array = np.empty(len(texts), object)
     array[:] = texts
     return array
 
 
 def raw_bytes(tensor: Tensor) -> bytes:
-    """The values as raw bytes; a missing text is empty."""
+    """The values as raw bytes; a missing string is empty."""
     if tensor.datatype != TEXT:
         return tensor.values.tobytes()
     encoded = ((text or "").encode() for text in tensor.values.ravel())
@@ -122,18 +122,18 @@ def _unpacked(name: str, rows: int, size: object, raw: RawBytes) -> list[bytes]:
         texts.append(bytes(content[start:at]))
     if at != size:
         raise BadInput(
-            f"input {name!r}: these {size:,} bytes are not {rows:,} texts with their lengths",
-            "Write the length of each text before it, as 4 bytes.",
+            f"input {name!r}: these {size:,} bytes are not {rows:,} length-prefixed strings",
+            "Prefix each string with its length as a 4-byte little-endian integer.",
         )
     return texts
 
 
 def _from_texts(name: str, shape: tuple[int, ...], data: object) -> NDArray[np.object_]:
-    """Texts, one for each row; see Tensor."""
+    """Converts data with one string per row to an object array."""
     if math.prod(shape) != shape[0]:
         raise BadInput(
-            f"input {name!r} has texts ({TEXT}) of the shape {[*shape]}",
-            "Send one tensor of the shape [rows] for each column of texts.",
+            f"input {name!r} has strings ({TEXT}) of the shape {[*shape]}",
+            "Send one tensor of the shape [rows] for each string column.",
         )
     rows = data if isinstance(data, list) else [data]
     rows = [row[0] if isinstance(row, list) and len(row) == 1 else row for row in rows]
@@ -141,11 +141,11 @@ def _from_texts(name: str, shape: tuple[int, ...], data: object) -> NDArray[np.o
         texts = [row.decode() if isinstance(row, bytes) else row for row in rows]
     except UnicodeDecodeError:
         raise BadInput(
-            f"input {name!r} has texts that are not UTF-8", "Send other bytes as base64 text."
+            f"input {name!r} has strings that are not UTF-8", "Send other bytes as base64 text."
         ) from None
     if len(texts) != shape[0] or not set(map(type, texts)) <= {str, type(None)}:
         raise BadInput(
-            f"input {name!r} does not have {shape[0]:,} texts", "Send one string or null a row."
+            f"input {name!r} does not have {shape[0]:,} strings", "Send one string or null per row."
         )
     return text_array(texts).reshape(shape)
 
@@ -157,7 +157,7 @@ def _shape(name: str, shape: Any) -> tuple[int, ...]:
             f"input {name!r} has the invalid shape {shape!r}", "Send sizes, such as [3, 5]."
         )
     if shape[0] > MAX_ROWS:
-        raise TooLarge(f"{shape[0]} rows", f"Send at most {MAX_ROWS} at a time.")
+        raise TooLarge(f"the input has {shape[0]} rows", f"Send at most {MAX_ROWS} at a time.")
     return tuple(shape)
 
 

@@ -1,4 +1,4 @@
-"""Keeps the models in memory that are used most and take longest to load, within a budget.
+"""A memory-bounded model cache that favors frequently used, slow-loading models.
 
 The value of a model is *uses × load time ÷ bytes*, plus the value of the last evicted model
 (GreedyDual-Size-Frequency). Models that are no longer used therefore lose value without a clock,
@@ -30,10 +30,10 @@ from tondo.serving.monitoring.metrics import MetricsExporter
 
 _SHORTEST_PAUSE, _LONGEST_PAUSE = SECOND, 64 * SECOND
 _MOST_USES = 10_000
-"""The most uses that count. Otherwise a once busy model would stay for as long as it was busy."""
+"""Caps the use count, so that a formerly busy model can be evicted reasonably soon."""
 
 _RELEASES = 20
-"""How often freed memory is returned to the system while as much as the budget is replaced.
+"""The number of times that memory is returned to the OS per full cache turnover.
 
 Each time takes milliseconds, but without it the process would use twice the memory.
 """
@@ -99,7 +99,7 @@ class ModelCache:
         self._load = load
         self._budget = budget
         self._clock = clock
-        self._patience_s = patience_s
+        self._timeout_s = patience_s
         self._released = released
         self._timer = timer
         self._entries: dict[str, _Entry] = {}
@@ -110,9 +110,9 @@ class ModelCache:
         self._loading: dict[str, Future[LoadedModel]] = {}
         self._failed: dict[str, _Failure] = {}
         self._hits = self._loads = self._failures = self._refusals = self._evictions = 0
-        # _living counts all bytes in memory, _kept only those of models that were not evicted.
-        self._living = self._kept = self._dropped_bytes = 0
-        self._room = threading.Condition(threading.RLock())
+        # _resident counts all bytes in memory, _cached only those of models that were not evicted.
+        self._resident = self._cached = self._dropped_bytes = 0
+        self._condition = threading.Condition(threading.RLock())
         self._threads = ThreadPoolExecutor(threads, "tondo:load", initializer=roam)
 
     def get(self, key: str) -> LoadedModel | None:
@@ -132,7 +132,7 @@ class ModelCache:
 
     def fits(self, desired: DesiredModel) -> bool:
         """Whether the model is in memory, or fits without evicting another."""
-        return desired.key in self._entries or self._living + desired.bytes <= self._budget
+        return desired.key in self._entries or self._resident + desired.bytes <= self._budget
 
     def load(self, desired: DesiredModel) -> Future[LoadedModel]:
         """Loads a model if necessary. All callers share the future, so never cancel it.
@@ -140,7 +140,7 @@ class ModelCache:
         It fails with the error of loading, which it repeats for a while without another attempt, or
         with Overloaded if models that are pinned or in use take the budget.
         """
-        with self._room:
+        with self._condition:
             entry = self._entries.get(desired.key)
             if entry is not None:
                 return _done(entry.model)
@@ -153,7 +153,7 @@ class ModelCache:
             return self._loading[desired.key]
 
     async def loaded(self, desired: DesiredModel) -> LoadedModel:
-        """The same as a coroutine, which can be cancelled without affecting other callers."""
+        """Loads a model asynchronously. Canceling the call does not affect other callers."""
         return await asyncio.shield(asyncio.wrap_future(self.load(desired)))
 
     def failure(self, key: str) -> BaseException | None:
@@ -162,22 +162,22 @@ class ModelCache:
         return None if failed is None else failed.error
 
     def keep(self, keys: Collection[str], pinned: Collection[str] = ()) -> None:
-        """Removes all other models. The pinned ones are never evicted."""
-        with self._room:
+        """Removes all models except ``keys``, and protects ``pinned`` ones from eviction."""
+        with self._condition:
             self._pinned = frozenset(pinned)
-            gone = self._entries.keys() - frozenset(keys)
-            for key in gone:
+            obsolete = self._entries.keys() - frozenset(keys)
+            for key in obsolete:
                 self._remove(key)
-            self._queue = [place for place in self._queue if self._is_current(place[2])]
+            self._queue = [item for item in self._queue if self._is_current(item[2])]
             heapq.heapify(self._queue)
             for key in self._failed.keys() - frozenset(keys):
                 del self._failed[key]
-        if gone:
+        if obsolete:
             self._released()
 
     def counts(self) -> CacheCounts:
         """The current counts."""
-        with self._room:
+        with self._condition:
             return CacheCounts(
                 hits=self._hits + sum(entry.uses - 1 for entry in self._entries.values()),
                 loads=self._loads,
@@ -185,7 +185,7 @@ class ModelCache:
                 refusals=self._refusals,
                 evictions=self._evictions,
                 models=len(self._entries),
-                bytes=self._living,
+                bytes=self._resident,
             )
 
     def close(self) -> None:
@@ -209,11 +209,11 @@ class ModelCache:
             self._keep(desired, model, cost)
             return model
         finally:
-            with self._room:
+            with self._condition:
                 self._loading.pop(desired.key, None)
 
     def _keep(self, desired: DesiredModel, model: LoadedModel, cost: float) -> None:
-        with self._room:
+        with self._condition:
             self._loads += 1
             self._failed.pop(desired.key, None)
             density = cost / desired.bytes
@@ -221,32 +221,32 @@ class ModelCache:
             self._entries[desired.key] = entry
             heapq.heappush(self._queue, (entry.value, next(self._number), entry))
             # A load that waits for room may evict this model.
-            self._room.notify_all()
+            self._condition.notify_all()
 
     def _reserve(self, size: int) -> None:
         """Takes bytes from the budget, and evicts other models if necessary."""
-        with self._room:
+        with self._condition:
             pinned = sum(e.bytes for key in self._pinned if (e := self._entries.get(key)))
             # Nothing is evicted for a model that would not fit anyway.
             if pinned + size > self._budget or not self._has_made_room(size):
                 self._refusals += 1
                 raise Overloaded(
-                    f"no room for a model of {size:,} bytes: {self._living:,} of {self._budget:,} "
-                    "are taken by models that are pinned or in use",
+                    f"no room for a model of {size:,} bytes: {self._resident:,} of "
+                    f"{self._budget:,} are taken by models that are pinned or in use",
                     "Increase serving.model_bytes, the memory for models in each replica.",
                 )
-            self._living += size
-            self._kept += size
+            self._resident += size
+            self._cached += size
 
     def _has_made_room(self, size: int) -> bool:
         """Evicts models, and waits until those in use are free before it evicts more."""
 
         def has_room() -> bool:
-            self._evict_until(lambda: self._kept + size <= self._budget)
-            return self._living + size <= self._budget
+            self._evict_until(lambda: self._cached + size <= self._budget)
+            return self._resident + size <= self._budget
 
-        return self._room.wait_for(has_room, self._patience_s) or self._evict_until(
-            lambda: self._living + size <= self._budget
+        return self._condition.wait_for(has_room, self._timeout_s) or self._evict_until(
+            lambda: self._resident + size <= self._budget
         )
 
     def _evict_until(self, enough: Callable[[], bool]) -> bool:
@@ -259,8 +259,8 @@ class ModelCache:
         """Evicts the model with the lowest value. Returns False if there is none."""
         pinned: list[tuple[float, int, _Entry]] = []
         victim = self._least(pinned)
-        for place in pinned:
-            heapq.heappush(self._queue, place)
+        for item in pinned:
+            heapq.heappush(self._queue, item)
         if victim is None:
             return False
         self._remove(victim)
@@ -288,19 +288,19 @@ class ModelCache:
     def _remove(self, key: str) -> None:
         entry = self._entries.pop(key)
         self._hits += entry.uses - 1
-        self._kept -= entry.bytes
+        self._cached -= entry.bytes
         self._dropped_bytes += entry.bytes
 
     def _free(self, size: int) -> None:
-        with self._room:
-            self._living -= size
-            self._room.notify_all()
+        with self._condition:
+            self._resident -= size
+            self._condition.notify_all()
 
     def _note(self, desired: DesiredModel, error: BaseException) -> None:
         """Records a failure. The pause before the next attempt doubles each time."""
-        with self._room:
+        with self._condition:
             self._failures += 1
-            self._kept -= desired.bytes
+            self._cached -= desired.bytes
             self._free(desired.bytes)
             before = self._failed.get(desired.key)
             pause = min(before.pause * 2, _LONGEST_PAUSE) if before else _SHORTEST_PAUSE
@@ -353,13 +353,13 @@ async def load_for(models: ModelCache, desired: DesiredModel) -> LoadedModel | U
     except TimeoutError:
         raise DeadlinePassed(
             f"model {desired.name!r} was not loaded before the deadline of the request",
-            "Try again: it is still being loaded.",
+            "The model is still loading. Try again shortly.",
         ) from None
     except Overloaded as error:
         return error
     except Exception as error:
         return Unavailable(
-            f"model {desired.name!r} does not load: {reason_of(error).splitlines()[0]}",
+            f"model {desired.name!r} failed to load: {reason_of(error).splitlines()[0]}",
             "Run tondo why Deployment/… for the reason.",
         )
 

@@ -1,4 +1,4 @@
-"""Several models that give one answer: each part may read the answers of those before it."""
+"""Chains of models that produce one prediction. Each part can read earlier parts' outputs."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.results import AnsweringModel, PredictionDegradation
 
 CHAIN = "chain"
-"""The arm of answers that several models have given together."""
+"""The arm reported for a chain's predictions."""
 FLAGS = {"yes": True, "on": True, "no": False, "off": False}
 """Words in conditions that match both that text and, as in YAML 1.1, a boolean."""
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A model of a chain, by its public name.
+    """One model in a chain, referenced by its public name.
 
-    ``reads`` names request fields that get the answer of an earlier part. It is asked for the rows
-    that fulfil all conditions in ``when``, but not all in ``unless``: for an earlier part or a
-    request field, two numbers that the value is between, or texts that it is one of.
+    ``reads`` maps request fields to the earlier parts that supply them. The part runs for rows that
+    meet all conditions in ``when``, but not all in ``unless``. A condition tests an earlier output
+    or a request field against a numeric range or a list of strings.
     """
 
     name: str
@@ -36,7 +36,7 @@ class Part:
     unless: Mapping[str, Sequence[Any]] = field(default_factory=dict)
 
     def is_asked(self, values: Mapping[str, Any]) -> bool:
-        """Whether it is asked for a row with these request fields and earlier answers."""
+        """Whether the part runs for a row with these request fields and earlier outputs."""
         return _hold(self.when, values) and not (self.unless and _hold(self.unless, values))
 
 
@@ -71,7 +71,7 @@ def _fits(value: Any, allowed: Sequence[Any]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """The parts in their order. The answer is that of the last part that was asked for a row.
+    """An ordered list of parts. A row's prediction comes from the last part that ran for it.
 
     With ``weights``, it is the weighted mean of these parts.
     """
@@ -87,7 +87,7 @@ class Chain:
 
 @dataclass(slots=True)
 class Together:
-    """The answers to the rows of a request, while the parts are asked one after the other."""
+    """Collects the outputs of a chain's parts as they run for one request."""
 
     chain: Chain
     request: Request
@@ -101,49 +101,49 @@ class Together:
         self._refuse_unknown()
 
     def rows_for(self, part: Part) -> tuple[list[int], Request]:
-        """The places of the rows for which a part is asked, and its request."""
-        places, rows, shape = list[int](), list[Row](), self.shapes[part.name]
-        keys, fields = ({one.name for one in some} for some in (shape.keys, shape.fields))
-        for place, (row, answers) in enumerate(zip(self.request.rows, self.answers, strict=True)):
+        """Returns the indexes of the rows that a part applies to, and its request."""
+        indexes, rows, shape = list[int](), list[Row](), self.shapes[part.name]
+        keys, fields = ({spec.name for spec in group} for group in (shape.keys, shape.fields))
+        for index, (row, answers) in enumerate(zip(self.request.rows, self.answers, strict=True)):
             values = {**row.entities, **row.request, **answers}
             if part.is_asked(values):
                 read = {name: answers.get(earlier) for name, earlier in part.reads.items()}
-                given = {**{n: v for n, v in row.request.items() if n in fields}, **read}
-                rows.append(Row({n: v for n, v in row.entities.items() if n in keys}, given))
-                places.append(place)
-        return places, self.request._replace(rows=tuple(rows))
+                inputs = {**{n: v for n, v in row.request.items() if n in fields}, **read}
+                rows.append(Row({n: v for n, v in row.entities.items() if n in keys}, inputs))
+                indexes.append(index)
+        return indexes, self.request._replace(rows=tuple(rows))
 
-    def note(self, part: Part, places: Sequence[int], answer: Mapping[str, Any]) -> None:
-        """Keeps what a part has answered."""
-        for place, prediction in zip(places, answer["predictions"], strict=True):
-            self.answers[place][part.name] = prediction
+    def note(self, part: Part, indexes: Sequence[int], answer: Mapping[str, Any]) -> None:
+        """Records a part's response."""
+        for index, prediction in zip(indexes, answer["predictions"], strict=True):
+            self.answers[index][part.name] = prediction
         self.versions[part.name] = answer["model"]
         if answer["degradation"]["level"]:
             self.degradations[part.name] = answer["degradation"]
 
     def predictions(self) -> list[Any]:
-        """The answer to each row."""
+        """Returns the chain's prediction for each row."""
         return [self._answer(answers) for answers in self.answers]
 
     def degradation(self) -> Degradation:
-        """The worst of all parts, with their features as ``part.feature``."""
-        level = max((each["level"] for each in self.degradations.values()), default=0)
+        """Returns the worst degradation of any part, naming features ``part.feature``."""
+        level = max((entry["level"] for entry in self.degradations.values()), default=0)
         features = {
-            f"{part}.{name}": what
-            for part, each in self.degradations.items()
-            for name, what in each["features"].items()
+            f"{part}.{name}": problem
+            for part, entry in self.degradations.items()
+            for name, problem in entry["features"].items()
         }
         return Degradation(level, features)
 
     def shape(self, name: str) -> RequestShape:
-        """The keys and fields of all parts. Instead of features, the log has their answers."""
-        keys = {one.name: one for shape in self.shapes.values() for one in shape.keys}
-        own = tuple(one for name, one in self._fields().items() if name not in keys)
+        """Returns the combined request shape. The parts' outputs are logged as features."""
+        keys = {spec.name: spec for shape in self.shapes.values() for spec in shape.keys}
+        fields = tuple(spec for name, spec in self._fields().items() if name not in keys)
         outputs = [(part.name, f"{part.name}_version") for part in self.chain.parts]
         return RequestShape(
             service=name,
             keys=tuple(keys.values()),
-            fields=own,
+            fields=fields,
             outputs=tuple(output for pair in outputs for output in pair),
             dtypes=("float", "int") * len(outputs),
             roles=tuple(pair[0] for pair in outputs for _ in pair),
@@ -152,7 +152,7 @@ class Together:
         )
 
     def served(self, q: int) -> list[Served]:
-        """The answers of all parts and their versions, as the log has features."""
+        """Returns each part's output and version as feature values for the log."""
         return [self._served(answers, q) for answers in self.answers]
 
     def _served(self, answers: Mapping[str, Any], q: int) -> Served:
@@ -167,7 +167,7 @@ class Together:
     def _answer(self, answers: Mapping[str, Any]) -> Any:
         if not answers:
             raise BadInput(
-                "no part answers one of the rows", "Add a part without conditions to the chain."
+                "a row matches no part of the chain", "Add a part without conditions to the chain."
             )
         weights = {name: w for name, w in self.chain.weights.items() if name in answers}
         if not weights:
@@ -177,19 +177,19 @@ class Together:
     def _fields(self) -> dict[str, Field]:
         """The request fields, without those that a part reads from another one."""
         return {
-            one.name: one
+            spec.name: spec
             for part in self.chain.parts
-            for one in self.shapes[part.name].fields
-            if one.name not in part.reads
+            for spec in self.shapes[part.name].fields
+            if spec.name not in part.reads
         }
 
     def _refuse_unknown(self) -> None:
-        keys = {one.name for shape in self.shapes.values() for one in shape.keys}
+        keys = {key.name for shape in self.shapes.values() for key in shape.keys}
         fields = {*self._fields()}
         conditions = {n for part in self.chain.parts for n in (*part.when, *part.unless)}
         conditions -= {part.name for part in self.chain.parts}
         for row in self.request.rows:
-            for given, known in ((row.entities, keys), (row.request, fields | conditions)):
-                for name in given:
-                    if name not in known:
-                        raise BadInput(f"field {name!r} is not known", near_names(name, [*known]))
+            for values, allowed in ((row.entities, keys), (row.request, fields | conditions)):
+                for name in values:
+                    if name not in allowed:
+                        raise BadInput(f"unknown field {name!r}", near_names(name, [*allowed]))

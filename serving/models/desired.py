@@ -45,7 +45,7 @@ class DesiredModel:
         object.__setattr__(self, "key", f"{self.digest}:{self.version}")
 
     def data(self) -> dict[str, Any]:
-        """Converts it to JSON data."""
+        """Converts the model to JSON data."""
         return {f.name: getattr(self, f.name) for f in fields(self) if f.init}
 
 
@@ -71,7 +71,7 @@ class DesiredState:
         return any(model.tier <= 2 for model in self.models)
 
     def data(self) -> dict[str, Any]:
-        """Converts it to JSON data."""
+        """Converts the state to JSON data."""
         return {
             "models": [model.data() for model in self.models],
             "services": list(self.services),
@@ -83,7 +83,7 @@ class DesiredState:
 
     @classmethod
     def of(cls, data: dict[str, Any]) -> DesiredState:
-        """Converts the result of ``data`` back."""
+        """Builds a state from its JSON data."""
         return cls(
             models=tuple(DesiredModel(**model) for model in data["models"]),
             services=tuple(data["services"]),
@@ -139,4 +139,4 @@ class NotLoaded(Exception):
 
 
 class NeedsThread(NotLoaded):
-    """The model answers from another process, so that a thread has to wait for it."""
+    """The model runs in another process, so it must be called from a worker thread."""

@@ -1,4 +1,4 @@
-"""Answers for a model that fails, with another served model or else a constant."""
+"""Falls back to another served model, or to a constant, when a model fails."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tondo.serving.models.model import Check, LoadedModel, Scored, Version
 
 CONSTANT = "constant"
 NOT_ITS_FAULT = (BadInput, DeadlinePassed, NotLoaded)
-"""Errors for which no fallback answers."""
+"""Errors that do not trigger a fallback."""
 _log = logging.getLogger("tondo.serving")
 FindModel = Callable[[str], LoadedModel]
 Rows = Sequence[dict[str, object]]
@@ -58,10 +58,10 @@ def answer_instead(
     if policy is None or isinstance(error, NOT_ITS_FAULT):
         return None
     request, reason = read_request(body), _reason(policy, error)
-    instead = _by_model(find, score, policy, request, reason, now) if policy.fallback else None
-    if instead is None and policy.constant is not None:
+    result = _by_model(find, score, policy, request, reason, now) if policy.fallback else None
+    if result is None and policy.constant is not None:
         return _constant(policy, policy.constant, len(request.rows), reason)
-    return instead
+    return result
 
 
 def constant_instead(policy: ServingPolicy | None, error: Exception) -> Scored | None:

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Callable
 
 FallbackUse = dict[str, tuple[int, int, str]]
-"""By model: its own answers, those of its fallback, and the latest reason for one of these."""
+"""Per model: its response count, its fallback's count and the latest fallback reason."""
 
 
 class FallbackCounts:
-    """The answers of each model and of its fallback since they were last taken."""
+    """Counts responses from each model and its fallback since the last ``take``."""
 
     def __init__(self) -> None:
         self.by_model = Counter[str]()

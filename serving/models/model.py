@@ -26,7 +26,7 @@ from tondo.training.package.many_rows import PrepareMany
 from tondo.training.package.own_code.process import CodeFailed
 
 _FEW = 32
-"""Up to so many rows are scored so quickly that checking the deadline is not worthwhile."""
+"""Requests with at most this many rows are fast enough to skip the deadline check."""
 Prepare = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
 Check = Callable[[], float]
 """Scores a row that the model is known to accept; returns the seconds that the model took."""
@@ -66,7 +66,7 @@ class Version:
 
 
 def on_arm(version: Version, arm: str) -> Version:
-    """The version as an arm. The log batches answers by this object, so it is always the same."""
+    """Returns the version labeled with an arm. Cached, since the log batches by identity."""
     return version if arm == version.arm else _on_other_arm(version, arm)
 
 
@@ -76,7 +76,7 @@ def _on_other_arm(version: Version, arm: str) -> Version:
 
 
 class Scored(NamedTuple):
-    """The answers to a request, with the features that they were computed from.
+    """A request's predictions, with the features that they were computed from.
 
     ``predictions`` are the results of ``Answer.plain``, ``classes`` those of ``Answer.likeliest``.
     """
@@ -88,19 +88,18 @@ class Scored(NamedTuple):
 
 
 def _unwatched(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> None:
-    """Ignores what a model reads and answers."""
+    """A no-op callback for models that are not monitored."""
 
 
 @dataclass(frozen=True, slots=True, weakref_slot=True, eq=False)
 class LoadedModel:
-    """A model version in memory. Nothing is looked up or compiled for each request.
+    """A model version in memory, with everything precompiled for requests.
 
-    ``columns`` has the names of the matrix's columns, in order; ``codes`` has the code of each text
-    that a column can be. If the model reads whole texts, ``texts`` has a function for each that
-    makes its part of the matrix. ``watch`` is told what the model reads and answers. ``kinds``
-    has the kind of each column for a model with code of its own, which answers from another
-    process: a thread has to wait for it. ``trouble`` says why somebody should look at a model that
-    answers, "" if nobody has to. ``check`` tells a broken model from bad requests.
+    ``columns`` names the matrix columns in order, and ``codes`` has the category codes of each
+    column. ``texts`` has a tokenizer for each text column. ``watch`` receives the model's inputs
+    and scores. ``kinds`` has the column kinds of a custom-code model, which runs in another process
+    and must be called from a thread. ``trouble`` returns a warning about a model that still serves,
+    or "". ``check`` distinguishes a broken model from bad requests.
     """
 
     version: Version
@@ -126,8 +125,8 @@ class LoadedModel:
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """The runtime's scores of a matrix. Raises CodeFailed for an invalid probability."""
         scores = self.runtime.predict(matrix)
-        if self.checks_scores and (why := self.answer.why_invalid(scores)):
-            raise CodeFailed(why)
+        if self.checks_scores and (problem := self.answer.why_invalid(scores)):
+            raise CodeFailed(problem)
         self.watch(matrix, scores)
         return scores
 

@@ -54,12 +54,12 @@ class SlotStatus:
 
     @property
     def needs_retry(self) -> bool:
-        """Whether its load failed for a temporary reason, or left no version that answers."""
+        """Whether loading failed temporarily, or left the model with no serving version."""
         has_no_version = not self.ready and self.serving in (None, self.wanted)
         return self.transient or has_no_version
 
     def data(self) -> dict[str, object]:
-        """Converts it to JSON data."""
+        """Converts the status to JSON data."""
         return asdict(self)
 
 
@@ -172,17 +172,19 @@ class ModelSlots:
             return replace(slot, reason=reason_of(error), transient=is_transient(error))
         return _Slot(desired, slot.previous if is_same else before)
 
-    def _keep(self, slots: Mapping[str, _Slot], coming: Sequence[DesiredModel] = ()) -> None:
-        """Removes all other models from the cache, and pins those that must answer at once.
+    def _keep(self, slots: Mapping[str, _Slot], incoming: Sequence[DesiredModel] = ()) -> None:
+        """Evicts unneeded models, and pins those that must always be in memory.
 
         These are the models of tier 1, and all versions between which requests are divided.
         """
         current = [slot.current for slot in slots.values() if slot.current is not None]
         previous = [slot.previous for slot in slots.values() if slot.previous is not None]
-        ours = [model for model in (*current, *coming) if self._place.has(model.name, model.tier)]
-        divided = {model_of(m.name) for m in ours if m.arm not in (CURRENT, SHADOW)}
-        pinned = {m.key for m in ours if m.tier == PINNED_TIER or model_of(m.name) in divided}
-        self._cache.keep({model.key for model in (*current, *previous, *coming)}, pinned)
+        local = [
+            model for model in (*current, *incoming) if self._place.has(model.name, model.tier)
+        ]
+        split_models = {model_of(m.name) for m in local if m.arm not in (CURRENT, SHADOW)}
+        pinned = {m.key for m in local if m.tier == PINNED_TIER or model_of(m.name) in split_models}
+        self._cache.keep({model.key for model in (*current, *previous, *incoming)}, pinned)
 
     def _loaded(self, slots: Mapping[str, _Slot], desired: DesiredState) -> Loaded:
         models = {name: slot.current for name, slot in slots.items() if slot.current is not None}

@@ -44,7 +44,7 @@ class WatchedModels:
         self._records: dict[str, _Record] = {}
 
     def under(self, policies: Policies, is_same: Callable[[str], bool]) -> WatchedModels:
-        """A copy with other policies, and with the records of models that are still the same."""
+        """Returns a copy with new policies that retains the history of unchanged models."""
         models = WatchedModels(self._clock, policies)
         models._records = {n: record for n, record in [*self._records.items()] if is_same(n)}
         return models
@@ -72,7 +72,7 @@ class WatchedModels:
             record.start_check(check or partial(_seconds_of, work), self._budget_us(name))
             raise Unavailable(
                 f"model {name!r} is suspended: {record.reason}",
-                "It is checked again every second. Its owner finds the error with: tondo logs",
+                "The model is rechecked every second. To see the error, run: tondo logs",
             )
         late_us, started, is_bad = self._late_us(name), perf_counter_ns(), False
         try:
@@ -101,7 +101,7 @@ class WatchedModels:
 
 
 class _Record:
-    """The last calls of a model, and what its checks have found."""
+    """A model's recent call outcomes and health check results."""
 
     def __init__(self, name: str, clock: Clock) -> None:
         self.name = name

@@ -92,7 +92,7 @@ class Histogram:
 def is_new_code(
     values: NDArray[np.floating], codes: Sequence[float], lower_limit: float
 ) -> NDArray[np.bool_]:
-    """Which values above the lower limit are none of the codes. They count as above the range."""
+    """Returns a mask of unknown codes above the lower limit, which count as out of range."""
     return (values > lower_limit) & ~np.isin(values, codes)
 
 
@@ -190,7 +190,7 @@ class FeatureDrift:
 
     @property
     def novelty(self) -> str:
-        """Such as ``8% beyond the training range``; "" if there are few such values."""
+        """Describes unseen values, as in ``8% beyond the training range``; "" if rare."""
         if self.outside is not None and self.outside > self.outside_threshold:
             what = "new categories" if self.has_texts else "beyond the training range"
             within = " or new within it" if self.has_codes else ""
@@ -244,12 +244,12 @@ def check_segments(
     windows: Mapping[str, Mapping[str, Histogram]],
     policy: DriftPolicy | None = None,
 ) -> DriftReport:
-    """The same for segments by name, each with its own reference; ``""`` means all rows.
+    """Checks each segment for drift against its own baseline; ``""`` means all rows.
 
     ``alpha`` limits the false alarms of the whole report, however many segments there are.
     """
     policy = policy or DriftPolicy()
-    pairs = [(segment, name) for segment, known in baselines.items() for name in known]
+    pairs = [(segment, name) for segment, histograms in baselines.items() for name in histograms]
     ready = [(s, n) for s, n in pairs if _enough(windows.get(s, {}).get(n), policy)]
     # The checks of all features and segments share alpha, so it holds for the report (Bonferroni).
     references = [baselines[segment][name] for segment, name in ready]
@@ -315,7 +315,7 @@ def _enough(window: Histogram | None, policy: DriftPolicy) -> bool:
 
 
 def _compare(
-    of: tuple[str, str], reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
+    key: tuple[str, str], reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> FeatureDrift:
     commonest = window.commonest if reference.has_texts else None
     missing_floor = _missing_floor(reference, window, alpha, policy)
@@ -323,8 +323,8 @@ def _compare(
     outliers = min(reference.outside, math.ceil(_MOST_OUTLIERS * reference.present))
     range_only = replace(reference, codes=(), outside=outliers)
     return FeatureDrift(
-        feature=of[0],
-        segment=of[1],
+        feature=key[0],
+        segment=key[1],
         psi=psi(reference, window),
         psi_threshold=max(psi_threshold(reference, window, alpha), policy.psi_floor),
         missing=_share(window),
@@ -346,7 +346,7 @@ def _compare(
 def _commonest_threshold(
     reference: Histogram, window: Histogram, alpha: float, floor: float
 ) -> float:
-    """The share that any one unknown text exceeds by chance with at most ``alpha``."""
+    """Returns the frequency that an unknown category exceeds with probability ``alpha``."""
     if not reference.has_texts or not reference.present or not window.present:
         return 1.0
     rows = reference.commonest or 0

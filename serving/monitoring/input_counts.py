@@ -1,8 +1,8 @@
-"""Counts what models read and answer, in the bins of their training data.
+"""Builds histograms of model inputs and scores, using the training data's bins.
 
-Monitors compare these counts with the training data. They are of all rows of all requests, whether
-or not these are logged. Small requests lose no time: a thread counts what has been collected. Large
-ones count their rows themselves, which takes about 2 % of their time, and no memory.
+Monitors compare these histograms with the training data. They cover every row, whether or not it is
+logged. Small requests are buffered and counted by a background thread. Large requests are counted
+inline, which takes about 2% of their time and needs no buffer.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ Watch = Callable[[Matrix, NDArray[np.float64]], None]
 SCORE = "score"
 """The name of the model's own score among the columns of a monitor."""
 _SMALL = 32
-"""A request with more rows counts them itself."""
+"""Requests with more rows than this are counted inline."""
 _ENOUGH = 16 * 1024 * 1024
-"""Requests of so many bytes are counted, even if each of thousands of models has only a few."""
+"""The total buffer size that triggers a count, even if each model has few requests."""
 _BESIDES = 400
-"""The bytes that a request takes beside its values."""
+"""The memory overhead of a buffered request, in bytes."""
 _AT_ONCE = 1_024
-"""More requests or rows of a model would keep the interpreter from requests for too long."""
+"""The requests or rows counted per batch. Larger batches would hold the GIL too long."""
 _EXACT = 2**24
-"""From here on, float32 rounds a new code to a known one."""
+"""Above this value, float32 can round a new code to a known one."""
 _FINE = 128
-"""Edges closer than so many steps of a float32 tell nothing about values of that type."""
+"""The minimum distance between usable bin edges, in float32 steps."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class WatchedColumns:
-    """The inputs of a model that its training data has histograms of, and its scores.
+    """A model's monitored columns: its scores, and the inputs with a training histogram.
 
     ``edges`` has the inner edges of the bins of each, in the order of the rows of the counts.
     Its limits, if it has any, are a first and a last edge; ``counted_histogram`` reads such counts.
@@ -67,8 +67,8 @@ class WatchedColumns:
         longest = max((len(edges) for edges in self.edges.values()), default=0)
         steps = []
         for step in range(longest):
-            known = [(i, e[step]) for i, e in enumerate(self.edges.values()) if len(e) > step]
-            columns, edges = zip(*known, strict=True)
+            pairs = [(i, e[step]) for i, e in enumerate(self.edges.values()) if len(e) > step]
+            columns, edges = zip(*pairs, strict=True)
             steps.append((np.array(columns, np.intp), np.array(edges, np.float32)))
         object.__setattr__(self, "_steps", tuple(steps))
 
@@ -101,26 +101,26 @@ class WatchedColumns:
 
 
 def score_name(part: str) -> str:
-    """The name of a part of the answer among the columns of a monitor; "" is a single number."""
+    """Returns the monitor column name for an output part; "" means a scalar output."""
     return f"{SCORE}[{part}]" if part else SCORE
 
 
 def watched_columns(
     columns: Sequence[MatrixColumn], baseline: Baseline, answer: Answer
 ) -> WatchedColumns:
-    """What to count of a model. Inputs that are computed from others have no histogram."""
+    """Returns a model's monitored columns. Derived inputs have no histogram."""
     outputs = [name for column in columns for name in _outputs(column)]
-    places = {name: place for place, name in enumerate(outputs) if name in baseline.features}
-    inputs = _narrowed({name: baseline.features[name] for name in places})
+    indexes = {name: index for index, name in enumerate(outputs) if name in baseline.features}
+    inputs = _narrowed({name: baseline.features[name] for name in indexes})
     scores = _narrowed(baseline.scores)
     codes = (baseline.features[name].codes for name in inputs)
     return WatchedColumns(
         {**inputs, **{score_name(part): edges for part, edges in scores.items()}},
-        np.array([places[name] for name in inputs], np.intp),
+        np.array([indexes[name] for name in inputs], np.intp),
         tuple(scores),
         answer,
         tuple(row for row, name in enumerate(inputs) if baseline.features[name].has_texts),
-        tuple((row, known) for row, known in enumerate(codes) if known),
+        tuple((row, row_codes) for row, row_codes in enumerate(codes) if row_codes),
     )
 
 
@@ -156,17 +156,17 @@ def histogram_in(bins: Bins) -> Histogram:
 
 
 def _outputs(column: MatrixColumn) -> list[str]:
-    """For each of its places in the matrix, the output of the service that is there, or ""."""
+    """Returns the feature name for each matrix index that a column occupies, or ""."""
     name = column.expr.name if isinstance(column.expr, Col) and not column.tokenizer else ""
     if column.length is None:
         return [name]
     return [f"{name}[{item}]" for item in range(column.length)]
 
 
-def _narrowed(known: Mapping[str, Bins]) -> dict[str, Matrix]:
+def _narrowed(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
     """The edges as float32, like the values in a matrix, except where these would be too coarse."""
     narrowed = {}
-    for name, bins in known.items():
+    for name, bins in histograms.items():
         if any(abs(code) >= _EXACT for code in bins.codes):
             continue
         wide = np.array(bins.edges, np.float64)
@@ -199,7 +199,7 @@ def _is_fine(wide: NDArray[np.float64], narrow: Matrix) -> bool:
 
 @dataclass(slots=True, eq=False)
 class _Waiting:
-    """What a model has read and answered, but was not counted yet."""
+    """A model's buffered inputs and scores that have not been counted yet."""
 
     digest: str
     columns: WatchedColumns
@@ -216,7 +216,7 @@ class InputCounts:
         self._counts: dict[str, NamedCounts] = {}
 
     def of(self, digest: str, columns: WatchedColumns) -> Watch:
-        """A function that collects what a model reads and answers."""
+        """Returns a callback that records a model's inputs and scores."""
         waiting = _Waiting(digest, columns)
         requests = waiting.requests
 
@@ -233,7 +233,7 @@ class InputCounts:
         return watch
 
     def flush(self) -> None:
-        """Counts what was collected, once it is worthwhile."""
+        """Counts the buffered requests once enough have accumulated."""
         with self._counting:
             for waiting in [*self._waiting]:
                 while len(waiting.requests) >= _AT_ONCE:
@@ -242,7 +242,7 @@ class InputCounts:
                 self._count_all()
 
     def take(self) -> dict[str, NamedCounts]:
-        """The counts since the last call; the next ones begin at zero."""
+        """Returns the counts and resets them to zero."""
         with self._counting:
             self._count_all()
         with self._adding:
@@ -257,10 +257,10 @@ class InputCounts:
                 self._count(waiting)
 
     def _count(self, waiting: _Waiting) -> None:
-        some = min(len(waiting.requests), _AT_ONCE)
-        matrices, answers = zip(*(waiting.requests.popleft() for _ in range(some)), strict=True)
+        count = min(len(waiting.requests), _AT_ONCE)
+        matrices, answers = zip(*(waiting.requests.popleft() for _ in range(count)), strict=True)
         matrix, scores = np.concatenate(matrices), np.concatenate(answers)
-        self._bytes -= matrix.nbytes + scores.nbytes + some * _BESIDES
+        self._bytes -= matrix.nbytes + scores.nbytes + count * _BESIDES
         self._add(waiting.digest, waiting.columns, matrix, scores)
 
     def _add(

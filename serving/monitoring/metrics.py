@@ -15,12 +15,12 @@ LATENCY_BUCKETS_MS = (
     *(1.0, 1.5, 2.0, 3.0, 5.0, 7.5, 10.0, 20.0, 50.0, 100.0, 500.0, 1000.0),
 )
 Answers = Mapping[tuple[str, int], Sequence[float]]
-"""The latencies (ms) of some answers, by operation and status."""
+"""Response latencies (ms) by operation and status."""
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
 T = TypeVar("T")
 _CAPACITY = 200_000
 _AT_ONCE, _PAUSE_S = 64, 0.001
-"""Each value takes Ray 3 µs. Without pauses, requests would wait for thousands of them."""
+"""Ray takes 3 µs per value, so export in batches with pauses to avoid stalling requests."""
 _log = logging.getLogger("tondo.serving")
 
 
@@ -106,26 +106,26 @@ class BatchedMetrics:
             try:
                 self.flush()
             except Exception as error:
-                _log.error("metrics not exported", exc_info=error)
+                _log.error("could not export metrics", exc_info=error)
 
     def _flush_answers(self, answers: list[tuple[str, int, float]]) -> None:
         latencies = defaultdict[tuple[str, int], list[float]](list)
         for route, status, latency_us in answers:
             latencies[route, status].append(latency_us / 1_000)
         self._show(latencies)
-        for (route, status), every in latencies.items():
+        for (route, status), samples in latencies.items():
             labels = {"route": route, "status": str(status)}
-            self._exporter.count("tondo_requests_total", len(every), labels)
-            for start in range(0, len(every), _AT_ONCE):
-                some = every[start : start + _AT_ONCE]
-                self._exporter.observe("tondo_request_latency_ms", some, {"route": route})
+            self._exporter.count("tondo_requests_total", len(samples), labels)
+            for start in range(0, len(samples), _AT_ONCE):
+                batch = samples[start : start + _AT_ONCE]
+                self._exporter.observe("tondo_request_latency_ms", batch, {"route": route})
                 time.sleep(_PAUSE_S)
 
 
 def increases(
     name: str, label: str, counts: Mapping[str, int], exporter: MetricsExporter
 ) -> Callable[[], None]:
-    """A function that exports by how much each count has grown since it was last called."""
+    """Returns a callback that exports each counter's increase since its last call."""
     exported = Counter[str]()
 
     def flush() -> None:
@@ -137,5 +137,5 @@ def increases(
     return flush
 
 
-def _drain(waiting: deque[T]) -> list[T]:
-    return [waiting.popleft() for _ in range(len(waiting))]
+def _drain(queue: deque[T]) -> list[T]:
+    return [queue.popleft() for _ in range(len(queue))]

@@ -1,4 +1,4 @@
-"""Counts answers under the names that the Serve panels of Ray's dashboard query.
+"""Exports request metrics under the names that Ray's Serve dashboard queries.
 
 Serve itself counts only the requests that take its own path, which predictions bypass.
 """
@@ -11,20 +11,20 @@ from tondo.serving.monitoring.metrics import Answers, MetricsExporter
 from tondo.serving.web.routes import ROUTES
 
 _MOST = 100
-"""Ray takes each latency by itself, so only so many of a route and status are exported at once."""
+"""The latency samples exported per route, status and flush. Ray records them one by one."""
 _GRPC, _HANDLE = "grpc_", "handle_"
 _ROUTES = {route.operation: (route.method, route.path) for route in reversed(ROUTES)}
 _ROUTES["predict_lines"] = _ROUTES["predict"]
 
 
 class ServePanels:
-    """Gives ``exporter`` what Serve would count; that adds application, deployment and replica."""
+    """Emits Serve's metrics. The exporter adds application, deployment and replica labels."""
 
     def __init__(self, exporter: MetricsExporter) -> None:
         self._exporter = exporter
 
     def answered(self, answers: Answers) -> None:
-        """Exports some answers."""
+        """Exports counts and latencies for a batch of responses."""
         for (operation, status), latencies in answers.items():
             if not operation.startswith(_HANDLE):  # Serve has counted the call
                 self._export(operation, status, latencies)
@@ -53,7 +53,7 @@ class ServePanels:
             count("serve_deployment_error_counter", amount, error)
         else:
             count("serve_deployment_request_counter", amount, {"route": route})
-        some = latencies[:: -(-amount // _MOST)]
-        about = {**request, "status_code": code}
-        observe(f"serve_{protocol}_request_latency_ms", some, about)
-        observe("serve_deployment_processing_latency_ms", some, {"route": route})
+        samples = latencies[:: -(-amount // _MOST)]
+        labels = {**request, "status_code": code}
+        observe(f"serve_{protocol}_request_latency_ms", samples, labels)
+        observe("serve_deployment_processing_latency_ms", samples, {"route": route})

@@ -1,4 +1,4 @@
-"""Buffers the prediction log: sampled answers with the exact feature values behind them.
+"""Buffers sampled predictions, with their exact feature values, for the prediction log.
 
 The thread that answers a request only appends a packed record to a bounded buffer. A background
 thread writes the buffer to the sink. If the buffer is full or the sink fails, records are dropped
@@ -59,9 +59,9 @@ class NoLog:
 
 
 class BufferedLog:
-    """Collects answers in memory and writes them in batches in a background thread.
+    """Collects predictions in memory and writes them in batches from a background thread.
 
-    ``rate`` is the share of entities to log, from 0 to 1. An entity is logged always or never.
+    ``rate`` is the fraction of entities to log, from 0 to 1. An entity is logged always or never.
     ``capacity`` is in rows of about a kilobyte; the default is enough for two busy seconds.
     With ``writes_through``, a record is written before its answer is sent: the process may end.
     """
@@ -121,7 +121,7 @@ class BufferedLog:
         return LogCounts(self._written, self._failed + self._refused, self._waiting())
 
     def close(self) -> LogCounts:
-        """Ends the thread and writes the remaining records."""
+        """Stops the thread and writes the remaining records."""
         self._stop.set()
         if self._thread is not None:
             self._thread.join()
@@ -148,18 +148,18 @@ class BufferedLog:
             self.flush()
 
     def _batches(self) -> Iterator[list[_Record]]:
-        """What waits now. Later records would make this an endless series of small files."""
+        """Yields the records buffered so far. Including later ones would create many tiny files."""
         waiting = len(self._records)
         for start in range(0, waiting, _BATCH):
             yield [self._records.popleft() for _ in range(min(_BATCH, waiting - start))]
 
-    def _write(self, gathered: list[_Record]) -> None:
-        for records in _by_model(gathered):
+    def _write(self, pending: list[_Record]) -> None:
+        for records in _by_model(pending):
             version, rows = records[0].version, sum(record.rows for record in records)
             try:
                 origin = origin_of(version, records[0].plan)
-                kept = batch(origin, (record.packed for record in records))
-                self._sink.write(table_name(version.family), origin.columns, kept)
+                payload = batch(origin, (record.packed for record in records))
+                self._sink.write(table_name(version.family), origin.columns, payload)
                 self._written += rows
             except Exception as error:
                 self._failed += rows
@@ -172,13 +172,13 @@ def table_name(family: str) -> str:
 
 
 def family_table(name: str) -> str:
-    """The first table of a family's predictions, given any of them."""
+    """Returns a family's base prediction table, given the name of any of its variants."""
     return _VARIANT.sub("", name)
 
 
-def _by_model(gathered: list[_Record]) -> list[list[_Record]]:
+def _by_model(records: list[_Record]) -> list[list[_Record]]:
     groups: dict[tuple[int, int], list[_Record]] = {}
-    for record in gathered:
+    for record in records:
         groups.setdefault((id(record.version), id(record.plan)), []).append(record)
     return list(groups.values())
 

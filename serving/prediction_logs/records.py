@@ -4,7 +4,7 @@ The conversion to columns would compete with requests for the interpreter lock, 
 packs records, which takes a few microseconds. A batch is a MessagePack stream: first the values
 that all its records share (``Origin``), then the records.
 
-A row has null for what is usual: states that are all ``value``, and substitutes that are all
+Defaults are stored as null: states that are all ``value``, and substitutes that are all
 ``none``. Batches of earlier releases have them as well. Answers that are kept by entity are packed
 like that, and only the writer makes rows of them.
 """
@@ -31,9 +31,9 @@ from tondo.training.package.answer import PREDICTION
 
 _TIME = pa.timestamp("us", tz="UTC")
 _ROWS = 256
-"""The most rows to pack at once. More would block the other threads of the replica."""
+"""The maximum rows packed per call. More would block the replica's other threads."""
 _TOGETHER = 4_096
-"""The rows to convert at once, which limits the memory that the writer needs."""
+"""The number of rows converted per chunk, which bounds the writer's memory use."""
 _ROWS_OF = 5
 """The index of the rows in a record."""
 
@@ -123,7 +123,7 @@ def packed(entry: Entry) -> bytes:
     """Packs an entry, into several records if it has many rows."""
     if len(entry.rows) <= _ROWS:
         return _packed(entry, 0)
-    return b"".join(_packed(entry, first) for first in range(0, len(entry.rows), _ROWS))
+    return b"".join(_packed(entry, start) for start in range(0, len(entry.rows), _ROWS))
 
 
 def batch(origin: Origin, records: Iterable[bytes]) -> bytes:
@@ -131,17 +131,17 @@ def batch(origin: Origin, records: Iterable[bytes]) -> bytes:
     return b"".join((_packer().pack(astuple(origin)), *records))
 
 
-def read_batch(kept: bytes) -> pa.Table:
+def read_batch(payload: bytes) -> pa.Table:
     """Converts a batch to a table of ``origin.schema``, one row per prediction."""
-    stream = msgpack.Unpacker(use_list=False, strict_map_key=False, max_buffer_size=len(kept))
-    stream.feed(kept)
+    stream = msgpack.Unpacker(use_list=False, strict_map_key=False, max_buffer_size=len(payload))
+    stream.feed(payload)
     origin = Origin(*next(stream))
     tables = (_table(origin, records) for records in _some(stream))
     return pa.concat_tables([origin.schema.empty_table(), *tables])
 
 
 def _some(stream: Iterable[Any]) -> Iterator[list[Any]]:
-    """Groups the records, with a few thousand rows each."""
+    """Groups records into chunks of a few thousand rows."""
     records: list[Any] = []
     rows = 0
     for record in stream:
@@ -154,12 +154,12 @@ def _some(stream: Iterable[Any]) -> Iterator[list[Any]]:
         yield records
 
 
-def _packed(entry: Entry, first: int) -> bytes:
-    scored, some = entry.scored, slice(first, first + _ROWS)
-    answers = scored.served[some]
-    served = _by_entity(answers) if isinstance(answers, ServedMany) else [*map(_by_row, answers)]
-    header = entry.request_id, first, entry.logged_at, entry.latency_us, scored.degradation.level
-    record = *header, entry.rows[some], scored.predictions[some], served
+def _packed(entry: Entry, start: int) -> bytes:
+    scored, chunk = entry.scored, slice(start, start + _ROWS)
+    features = scored.served[chunk]
+    served = _by_entity(features) if isinstance(features, ServedMany) else [*map(_by_row, features)]
+    header = entry.request_id, start, entry.logged_at, entry.latency_us, scored.degradation.level
+    record = *header, entry.rows[chunk], scored.predictions[chunk], served
     content: bytes = _packer().pack(record)
     return content
 
@@ -202,11 +202,11 @@ def _packer() -> Any:
 
 def _table(origin: Origin, records: Sequence[Any]) -> pa.Table:
     rows = [row for record in records for row in _rows(origin, record)]
-    request_ids, places, *others = zip(*(row[0] for row in rows), strict=True)
+    request_ids, row_numbers, *others = zip(*(row[0] for row in rows), strict=True)
     features = zip(*(row[1] for row in rows), strict=True)
     shared = (origin.service, origin.family, origin.version, origin.arm)
-    same = (pa.repeat(value, len(rows)) for value in shared)
-    columns = (request_ids, places, *same, *others, *features)
+    constants = (pa.repeat(value, len(rows)) for value in shared)
+    columns = (request_ids, row_numbers, *constants, *others, *features)
     schema = origin.schema
     arrays = [_array(column, field.type) for column, field in zip(columns, schema, strict=True)]
     return pa.Table.from_arrays(arrays, schema=schema)
@@ -214,15 +214,15 @@ def _table(origin: Origin, records: Sequence[Any]) -> pa.Table:
 
 def _rows(origin: Origin, record: Any) -> Iterator[tuple[tuple[object, ...], tuple[object, ...]]]:
     """For each row, the fixed columns except those from the origin, and the features."""
-    request_id, first, logged_at, latency_us, level, rows, predictions, served = record
+    request_id, start, logged_at, latency_us, level, rows, predictions, served = record
     if isinstance(served, Mapping):
         served = _rows_of(served, len(rows))
-    each = zip(rows, predictions, served, strict=True)
-    for place, (row, prediction, (at, values, states, substitutes, positions)) in enumerate(each):
+    items = zip(rows, predictions, served, strict=True)
+    for index, (row, prediction, (at, values, states, substitutes, positions)) in enumerate(items):
         yield (
             (
                 request_id,
-                first + place,
+                start + index,
                 at,
                 logged_at,
                 latency_us,
@@ -241,19 +241,19 @@ def _rows(origin: Origin, record: Any) -> Iterator[tuple[tuple[object, ...], tup
 def _rows_of(many: Mapping[str, Any], count: int) -> Iterator[tuple[object, ...]]:
     """Converts the result of ``_by_entity`` to rows like those of ``_by_row``."""
     order = [output for _, outputs, _, _ in many["groups"] for output in outputs]
-    places = sorted(range(len(order)), key=order.__getitem__)
+    indexes = sorted(range(len(order)), key=order.__getitem__)
     for row in range(count):
         values: list[object] = []
         states: list[str] = []
         positions = {}
-        for role, outputs, entities, place_of in many["groups"]:
-            entity_values, unusual, position = entities[place_of[row]]
+        for role, outputs, entities, entity_index in many["groups"]:
+            entity_values, entity_states, position = entities[entity_index[row]]
             values += entity_values
-            states += unusual or ("value",) * len(outputs)
+            states += entity_states or ("value",) * len(outputs)
             if position is not None:
                 positions[role] = position
-        in_order = tuple(values[place] for place in places)
-        yield many["at"], in_order, tuple(states[place] for place in places), None, positions
+        in_order = tuple(values[i] for i in indexes)
+        yield many["at"], in_order, tuple(states[i] for i in indexes), None, positions
 
 
 def _array(values: Any, dtype: pa.DataType) -> pa.Array:
@@ -268,9 +268,9 @@ def _array(values: Any, dtype: pa.DataType) -> pa.Array:
 
 def _few_distinct(values: Sequence[Any], dtype: pa.DataType) -> pa.Array:
     """Converts lists with few distinct values, such as states. Each distinct one is built once."""
-    places: dict[Any, int] = {}
-    chosen = [places.setdefault(value, len(places)) for value in values]
-    return pa.array(list(places), type=dtype).take(pa.array(chosen))
+    indexes: dict[Any, int] = {}
+    codes = [indexes.setdefault(value, len(indexes)) for value in values]
+    return pa.array(list(indexes), type=dtype).take(pa.array(codes))
 
 
 def _json(value: object) -> str:

@@ -46,7 +46,7 @@ class PredictionTable(Protocol):
 
 
 class SpoolSink:
-    """Where replicas write: one directory per lake table, one file per batch."""
+    """Writes a replica's batches to the spool: one directory per table, one file per batch."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -115,7 +115,7 @@ class SpoolCommitter:
         return rows
 
     def _batches(self, directory: Path) -> Iterator[list[str]]:
-        """The commit that a crash interrupted, then new ones with files of the same columns."""
+        """Yields any interrupted commit first, then new batches of files with the same columns."""
         note = directory / _NOTE
         if note.exists():
             yield orjson.loads(note.read_bytes())
@@ -144,17 +144,17 @@ class SpoolCommitter:
 
 def _read(path: Path) -> pa.Table | None:
     """Reads the records of a file. Returns None if it is unreadable, now or before a crash."""
-    aside = path.with_name(path.name + _ASIDE)
-    if aside.exists():
+    quarantine_path = path.with_name(path.name + _ASIDE)
+    if quarantine_path.exists():
         return None
-    kept = path.read_bytes()
+    payload = path.read_bytes()
     try:
-        return read_batch(kept)
+        return read_batch(payload)
     except MemoryError:
         raise
     except Exception as error:
-        path.rename(aside)
-        _log.error("unreadable predictions moved to %s", aside, exc_info=error)
+        path.rename(quarantine_path)
+        _log.error("unreadable predictions moved to %s", quarantine_path, exc_info=error)
         return None
 
 
@@ -172,7 +172,7 @@ def _write_note(path: Path, names: list[str]) -> None:
 
 @contextmanager
 def holding(directory: Path) -> Iterator[None]:
-    """Keeps committers away from a spool; replicas go on writing to it."""
+    """Locks a spool against committers. Replicas can still write to it."""
     with (directory / ".lock").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield

@@ -1,4 +1,4 @@
-"""Wraps the parts of a replica so that each makes a span: the request, its features, model and log.
+"""Tracing wrappers that create spans for a request, its features, its model and its log entry.
 
 A replica without a collector is built from the bare parts, so that tracing costs it nothing.
 """
@@ -44,7 +44,7 @@ _PARENT = "tondo.parent"
 
 @dataclass(frozen=True, slots=True)
 class TracedApp:
-    """An ASGI application whose sampled requests are spans."""
+    """An ASGI application that creates a span for each sampled request."""
 
     app: PredictionApp
     traces: Traces
@@ -59,9 +59,9 @@ class TracedApp:
             await self.app(scope, receive, send)
             return
         method, route = scope["method"], _route(scope)
-        about = {HTTP_REQUEST_METHOD: method, HTTP_ROUTE: route}
+        attributes = {HTTP_REQUEST_METHOD: method, HTTP_ROUTE: route}
         name = f"{method} {route}".strip()
-        with self.traces.span(name, about, parent, SpanKind.SERVER) as span:
+        with self.traces.span(name, attributes, parent, SpanKind.SERVER) as span:
             await self.app(scope, receive, _noted(span, send))
 
     def at_once(self, call: Call) -> Response | None:
@@ -73,7 +73,7 @@ class TracedApp:
 
 @dataclass(frozen=True, slots=True)
 class TracedReader:
-    """Implements Reader."""
+    """Wraps a feature reader to trace its reads."""
 
     reader: Reader
     traces: Traces
@@ -90,14 +90,14 @@ class TracedReader:
 
 @dataclass(frozen=True, slots=True)
 class TracedRuntime:
-    """Implements Runtime."""
+    """Wraps a model runtime to trace its predictions."""
 
     runtime: Runtime
     traces: Traces
     model: str
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
-        """The scores."""
+        """Scores a matrix, inside a span if the request is traced."""
         if not is_traced():
             return self.runtime.predict(matrix)
         with self.traces.span("model", {"tondo.model": self.model}):
@@ -106,7 +106,7 @@ class TracedRuntime:
 
 @dataclass(frozen=True, slots=True)
 class TracedLog:
-    """Implements PredictionLog."""
+    """Wraps the prediction log to trace its writes."""
 
     log: PredictionLog
     traces: Traces
@@ -122,22 +122,22 @@ class TracedLog:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaTraces:
-    """Wraps each part of a replica."""
+    """Adds tracing to a replica's components."""
 
     traces: Traces
 
     def app(self, app: PredictionApp) -> TracedApp:
-        """The HTTP application."""
+        """Adds tracing to the HTTP application."""
         return TracedApp(app, self.traces)
 
     def log(self, log: PredictionLog) -> PredictionLog:
-        """The prediction log."""
+        """Adds tracing to the prediction log."""
         return TracedLog(log, self.traces)
 
     def models(self, load: LoadModel) -> LoadModel:
-        """What loads models."""
+        """Wraps a model loader so that its models are traced."""
 
-        def loaded(desired: DesiredModel) -> LoadedModel:
+        def load_traced(desired: DesiredModel) -> LoadedModel:
             model = load(desired)
             name = f"{model.version.family}:{model.version.version}"
             return replace(
@@ -146,20 +146,20 @@ class ReplicaTraces:
                 runtime=TracedRuntime(model.runtime, self.traces, name),
             )
 
-        return loaded
+        return load_traced
 
     def services(self, load: LoadService) -> LoadService:
-        """What loads feature services."""
+        """Wraps a feature service loader so that its services are traced."""
 
-        def loaded(data: dict[str, Any]) -> OnlineFeatures:
+        def load_traced(data: dict[str, Any]) -> OnlineFeatures:
             service = load(data)
             return replace(service, reader=TracedReader(service.reader, self.traces))
 
-        return loaded
+        return load_traced
 
 
 def _route(scope: Scope) -> str:
-    """The path of the route, which has few values; "" for one that does not exist."""
+    """Returns the request's route template, or "" if no route matches."""
     try:
         return find(scope["method"], scope["path"])[0].path
     except TondoError:
@@ -167,9 +167,9 @@ def _route(scope: Scope) -> str:
 
 
 def _noted(span: Span, send: Send) -> Send:
-    """Notes the status of the answer and the request's id in its span."""
+    """Wraps ``send`` to record the response status and request ID on the span."""
 
-    async def sent(message: Message) -> None:
+    async def traced_send(message: Message) -> None:
         if message["type"] == "http.response.start":
             status, headers = message["status"], dict(message["headers"])
             span.set_attribute(HTTP_RESPONSE_STATUS_CODE, status)
@@ -178,4 +178,4 @@ def _noted(span: Span, send: Send) -> Send:
                 span.set_status(StatusCode.ERROR)
         await send(message)
 
-    return sent
+    return traced_send

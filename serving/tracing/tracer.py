@@ -1,4 +1,4 @@
-"""Sends spans to an OpenTelemetry collector. Only sampled requests have any."""
+"""Sends the spans of sampled requests to an OpenTelemetry collector."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ _W3C = TraceContextTextMapPropagator()
 
 
 class Traces:
-    """Samples requests, and makes their spans.
+    """Samples requests and creates their spans.
 
-    A caller decides for itself with the flag in its ``traceparent``. Of the other requests, the
-    share ``rate`` is sampled.
+    The sampled flag in a caller's ``traceparent`` is honored. Other requests are sampled with
+    probability ``rate``.
     """
 
     def __init__(self, exporter: SpanExporter, rate: float) -> None:
@@ -46,28 +46,28 @@ class Traces:
         if b"traceparent" in headers:
             carrier = {name: headers.get(name.encode(), b"").decode("latin-1") for name in _HEADERS}
             parent = _parent({name: value[:_LONGEST] for name, value in carrier.items()})
-            known = trace.get_current_span(parent).get_span_context()
-            if known.is_valid:
-                return parent if known.trace_flags.sampled else None
+            context = trace.get_current_span(parent).get_span_context()
+            if context.is_valid:
+                return parent if context.trace_flags.sampled else None
         return Context() if random() < self._rate else None
 
     @contextmanager
     def span(
         self,
         name: str,
-        about: Mapping[str, str | int],
+        attributes: Mapping[str, str | int],
         parent: Context | str | None = None,
         kind: SpanKind = SpanKind.INTERNAL,
         start: int | None = None,
     ) -> Iterator[Span]:
-        """A span below the current one, or below a ``parent`` that another process has named.
+        """Starts a child of the current span, or of a ``parent`` from another process.
 
-        ``about`` are its attributes. ``start`` is in UTC µs, by default now.
+        ``attributes`` is attached to the span. ``start`` is in UTC µs and defaults to now.
         """
         context = _parent({"traceparent": parent}) if isinstance(parent, str) else parent
-        began = None if start is None else start * 1_000
+        start_ns = None if start is None else start * 1_000
         with self._tracer.start_as_current_span(
-            name, context, kind, about, start_time=began
+            name, context, kind, attributes, start_time=start_ns
         ) as span:
             token = TRACEPARENT.set(_traceparent())
             try:
@@ -86,7 +86,7 @@ def is_traced() -> bool:
 
 
 def open_traces(url: str, rate: float) -> Traces:
-    """Traces at a collector (OTLP over HTTP).
+    """Creates a tracer that exports to a collector (OTLP over HTTP).
 
     The exporter reads other settings, such as ``OTEL_EXPORTER_OTLP_HEADERS``, from the environment.
     """

@@ -20,7 +20,7 @@ from tondo.serving.refusals import UNKNOWN
 from tondo.serving.web.project_keys import matches_in, project_of_key
 
 KINDS = ("models", "features", "sources")
-"""What a key can be limited to: ``KIND/NAME``, as in the paths of requests."""
+"""The resource kinds that a key can be scoped to, as ``KIND/NAME``."""
 _THIS_MACHINE = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?")
 _log = logging.getLogger("tondo.serving")
 
@@ -37,15 +37,15 @@ class KeyCheck(Protocol):
         ...
 
     def actor(self, authorization: bytes) -> str:
-        """Who sends this header, for the audit log: ``key:NAME``, also of an expired key."""
+        """Returns the audit log actor for this header: ``key:NAME``, even if the key expired."""
         ...
 
 
 def refuse_other_names(host: bytes) -> None:
-    """Raises Forbidden if a request is for another name than those of this machine itself.
+    """Raises Forbidden unless the Host header names the loopback address.
 
-    Without access control, a page elsewhere could otherwise use the platform through a name of its
-    own, which it lets point to this machine after a browser has loaded the page.
+    This prevents DNS rebinding while access control is off: a remote site could otherwise point its
+    own hostname at this machine after a browser has loaded its page.
     """
     if host and _THIS_MACHINE.fullmatch(host) is None:
         raise Forbidden(
@@ -55,7 +55,7 @@ def refuse_other_names(host: bytes) -> None:
 
 
 def refuse_strangers(keys: KeyCheck, authorization: bytes, path: str) -> None:
-    """Raises Unauthorized without a valid API key, and Forbidden if it is limited to others."""
+    """Raises Unauthorized without a valid API key, or Forbidden if the path is out of its scope."""
     if not keys.allows(authorization):
         raise Unauthorized(
             "the request has no valid API key",
@@ -87,7 +87,7 @@ class OpenAccess:
 
 @dataclass(frozen=True, slots=True)
 class _Grant:
-    """What a key may be used for, everything if ``only`` is empty, and until when (UTC µs)."""
+    """A key's scope (unrestricted if ``only`` is empty) and expiry time (UTC µs)."""
 
     name: str
     only: tuple[str, ...]
@@ -125,7 +125,7 @@ class FileKeys:
         return authorization in self._accepted or self._check(authorization, now)
 
     def covers(self, authorization: bytes, path: str) -> bool:
-        """Whether the key is not limited, or the path is that of something that it may use."""
+        """Whether the key's scope includes this path."""
         grant = self._limited.get(authorization)
         if grant is None:
             return True
@@ -168,7 +168,7 @@ class FileKeys:
             self._accepted, self._limited = set(), {}
             self._stamp = stamp
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            _log.error("keys not read: %s", error)
+            _log.error("could not read the API keys: %s", error)
 
 
 def _grant(entry: Mapping[str, Any]) -> _Grant:
@@ -177,6 +177,6 @@ def _grant(entry: Mapping[str, Any]) -> _Grant:
 
 
 def subject_of(path: str) -> str:
-    """``KIND/NAME`` of what a path is about."""
+    """Returns the resource that a request path refers to, as ``KIND/NAME``."""
     _, _, kind, name, *_ = *path.split("/"), "", "", "", ""
     return f"{kind}/{unquote(name)}"

@@ -1,4 +1,4 @@
-"""The operations of the routes, and the functions that answer them."""
+"""The handlers for the HTTP routes."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ _TENSORS: Mapping[str, Mapping[str, Any]] = {
 def described(name: str, model: LoadedModel) -> dict[str, Any]:
     """The inputs and outputs of a model as data.
 
-    ``categories`` has the texts of a column in the order of their codes.
+    ``categories`` lists each column's categories in code order.
     """
     kinds = model.kinds or dict.fromkeys(model.texts, "text")
     values = [{"name": name, **_TENSORS[kind]} for name, kind in kinds.items()]
@@ -143,23 +143,23 @@ def _of_table(body: bytes) -> InferRequest:
     return InferRequest("", tensors_of(read_table(body)), True)
 
 
-def _table(inferred: Inferred) -> Reply:
-    metadata = {"model_name": inferred.name, "model_version": inferred.version}
-    if inferred.degradation.level:
-        metadata["degradation"] = orjson.dumps(inferred.degradation.data()).decode()
-    return Reply(written(inferred.answer.columns(inferred.scores), metadata), ARROW)
+def _table(result: Inferred) -> Reply:
+    metadata = {"model_name": result.name, "model_version": result.version}
+    if result.degradation.level:
+        metadata["degradation"] = orjson.dumps(result.degradation.data()).decode()
+    return Reply(written(result.answer.columns(result.scores), metadata), ARROW)
 
 
-def _written(inferred: Inferred) -> Reply:
-    request = inferred.request
-    message: dict[str, object] = {"model_name": inferred.name, "model_version": inferred.version}
+def _written(result: Inferred) -> Reply:
+    request = result.request
+    message: dict[str, object] = {"model_name": result.name, "model_version": result.version}
     if request.id:
         message["id"] = request.id
-    if inferred.parameters:
-        message["parameters"] = inferred.parameters
+    if result.parameters:
+        message["parameters"] = result.parameters
     outputs: list[dict[str, object]] = []
     raw: list[bytes] = []
-    for tensor in inferred.outputs():
+    for tensor in result.outputs():
         output: dict[str, object] = {"name": tensor.name, "datatype": tensor.datatype}
         output["shape"] = tensor.values.shape
         if request.outputs.get(tensor.name, request.binary):
@@ -198,7 +198,7 @@ _ANSWERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
     ),
 }
 _LIMITED = ("predict", "features", "infer")
-"""Those that have a deadline and need admission."""
+"""The operations that have a deadline and go through admission control."""
 OPERATIONS = {
     route.operation: ServedOperation(
         route.operation,

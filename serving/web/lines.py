@@ -1,4 +1,4 @@
-"""NDJSON streams: answers are sent while rows are still arriving, and bad rows affect no others.
+"""NDJSON streaming: predictions are sent as rows arrive, and bad rows fail individually.
 
 Each line of the request is a row, as in a native body. Each line of the response is the prediction
 or the error of one row, with its number. Only a few rows are in memory at a time. Each such group
@@ -86,7 +86,7 @@ class LineStreams:
 
 
 def _check_model(predictor: Predictor, call: Call) -> None:
-    """Raises UnknownModel if nothing can answer."""
+    """Raises UnknownModel if the model is not served and has no fallback."""
     name = call.arguments["model"]
     if not predictor.has_fallback(name):
         predictor.model(name)
@@ -108,8 +108,8 @@ class _Stream:
         self._turn = turn
         self._model = call.arguments["model"]
         timeout = call.headers.get(TIMEOUT)
-        whole = handler.admission.enter(call.path, {} if timeout is None else {TIMEOUT: timeout})
-        self._deadline: Deadline = ENDLESS if timeout is None else whole
+        admitted = handler.admission.enter(call.path, {} if timeout is None else {TIMEOUT: timeout})
+        self._deadline: Deadline = ENDLESS if timeout is None else admitted
 
     async def waited(self, step: Awaitable[T]) -> T:
         """Waits until the client sends or reads. Raises DeadlinePassed if that takes too long."""
@@ -119,13 +119,13 @@ class _Stream:
         except TimeoutError:
             self._deadline.check()
             raise DeadlinePassed(
-                f"the client sent and read nothing for {_IDLE_S:g} s",
+                f"the client was idle for {_IDLE_S:g} s",
                 "Open the stream when there are rows to send.",
             ) from None
 
     async def answers(self, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """Answers the rows. An error that affects all rows is the last line."""
-        first = 0
+        offset = 0
         try:
             async for lines in _lines(parts):
                 for start in range(0, len(lines), _AT_A_TIME):
@@ -134,19 +134,19 @@ class _Stream:
                     # streams.
                     async with self._turn:
                         await asyncio.sleep(0)
-                    answers = await self._answered(group, first)
-                    first += len(group)
+                    answers = await self._answered(group, offset)
+                    offset += len(group)
                     yield b"".join(map(_line, answers))
         except Exception as error:
-            yield _line({**_problem(first, error, self._call.id), "ends_stream": True})
+            yield _line({**_problem(offset, error, self._call.id), "ends_stream": True})
 
-    async def _answered(self, lines: Sequence[bytes], first: int) -> list[AnswerLine]:
-        """The answers to some lines, of which ``first`` is the number of the first."""
+    async def _answered(self, lines: Sequence[bytes], offset: int) -> list[AnswerLine]:
+        """Returns the response lines for a group of lines, numbered from ``offset``."""
         answers: dict[int, AnswerLine] = {}
         rows: list[NumberedRow] = []
         try:
             with await self._admitted(sum(map(len, lines))) as admitted:
-                for number, line in enumerate(lines, first):
+                for number, line in enumerate(lines, offset):
                     try:
                         rows.append(NumberedRow(number, _read(line)))
                     except BadInput as error:
@@ -180,19 +180,19 @@ class _Stream:
 
         Each of these calls waits for the model itself, so that finished rows are not scored again.
         """
-        first, at = run[0].number, run[0].request.at
-        whole = Request(tuple(row for _, request in run for row in request.rows), at)
-        request_id = f"{self._call.id}-{first}"
+        offset, at = run[0].number, run[0].request.at
+        batch = Request(tuple(row for _, request in run for row in request.rows), at)
+        request_id = f"{self._call.id}-{offset}"
         try:
             answer: dict[str, Any] = await admitted.answered(
                 self._handler.predictor,
-                lambda held: held.predict(self._model, whole, request_id),
+                lambda predictor: predictor.predict(self._model, batch, request_id),
             )
         except BadInput as error:
             if len(run) == 1:
-                return {first: _problem(first, error)}
-            alone = [await self._predicted(admitted, [row]) for row in run]
-            return {number: answer for answers in alone for number, answer in answers.items()}
+                return {offset: _problem(offset, error)}
+            per_row = [await self._predicted(admitted, [row]) for row in run]
+            return {number: answer for answers in per_row for number, answer in answers.items()}
         shared = {"version": answer["model"]["version"]}
         if answer["degradation"]["level"]:
             shared["degradation"] = answer["degradation"]
@@ -228,12 +228,12 @@ def _read(line: bytes) -> Request:
 def _runs(rows: Sequence[NumberedRow]) -> Iterator[list[NumberedRow]]:
     """Groups consecutive rows with the same time, which are scored and logged together."""
 
-    def run_of(place: int) -> tuple[int | None, int]:
-        row = rows[place]
-        return row.request.at, row.number - place
+    def run_of(index: int) -> tuple[int | None, int]:
+        row = rows[index]
+        return row.request.at, row.number - index
 
-    for _, places in groupby(range(len(rows)), run_of):
-        yield [rows[place] for place in places]
+    for _, indexes in groupby(range(len(rows)), run_of):
+        yield [rows[index] for index in indexes]
 
 
 def _line(answer: AnswerLine) -> bytes:

@@ -74,7 +74,7 @@ def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
 
 
 def message_of(error: Exception, request_id: str = "") -> tuple[str, str]:
-    """The message and hint of an error. Those of unexpected errors reveal no details."""
+    """Returns an error's message and hint, hiding the details of unexpected errors."""
     if isinstance(error, TondoError):
         return error.what, error.hint
     option = f" --request {shlex.quote(request_id)}" if request_id else ""

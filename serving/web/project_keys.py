@@ -1,4 +1,4 @@
-"""Keys that belong to a project, and reach only what it has at the time of a request."""
+"""Project-scoped API keys, which can access only the project's current resources."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _PATTERN_PREFIX = "own:"
 
 
 def project_of_key(name: str) -> str:
-    """The project of a key that is named ``PROJECT/NAME``; "" for a key of the operators."""
+    """Returns the project of a key named ``PROJECT/NAME``, or "" for an operator key."""
     return name.rpartition("/")[0]
 
 
@@ -22,7 +22,7 @@ def stored_patterns(name: str, only: Iterable[str]) -> tuple[str, ...]:
 
 
 def written_patterns(only: Iterable[str]) -> tuple[str, ...]:
-    """The reverse of ``stored_patterns``."""
+    """Returns a key's patterns as the user wrote them, without the storage prefix."""
     return tuple(pattern.removeprefix(_PATTERN_PREFIX) for pattern in only)
 
 

@@ -18,7 +18,7 @@ Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 T = TypeVar("T")
 GONE = 0
-"""The deadline of a request whose client has used up the time or left, which is no failure."""
+"""The deadline set when a client is too slow or disconnects. This is not a service failure."""
 _GZIP = b"\x1f\x8b"
 
 
@@ -41,11 +41,11 @@ async def drop_body(receive: Receive) -> None:
 def refuse_half(message: Message) -> None:
     """Raises BadInput if the client has disconnected before the end of the body."""
     if message["type"] == "http.disconnect":
-        raise BadInput("the connection ended before the request was complete", "Send it again.")
+        raise BadInput("the connection ended before the request was complete", "Retry the request.")
 
 
 class Bodies:
-    """The total size of the long bodies that a replica has in memory until they are answered."""
+    """Tracks and limits the memory that a replica uses for large request bodies."""
 
     def __init__(self, most: int = 64 * MAX_BODY) -> None:
         self.most = most
@@ -53,7 +53,7 @@ class Bodies:
 
 
 class IncomingBody:
-    """The body of one request, whose bytes count inside a ``with`` block."""
+    """A request body that counts toward the memory limit inside a ``with`` block."""
 
     __slots__ = ("_bodies", "_receive", "_size", "is_read")
 
@@ -158,7 +158,7 @@ def _decompressed(body: bytes, encoding: bytes) -> bytes:
     except (zlib.error, gzip.BadGzipFile) as error:
         raise BadInput(f"the compressed body is damaged: {error}") from None
     except EOFError:
-        raise BadInput("the compressed body ends too early") from None
+        raise BadInput("the compressed body is truncated") from None
     if len(content) > MAX_BODY:
         raise too_large(len(content))
     return content

@@ -33,22 +33,22 @@ _MODEL = "/v2/models/{model}"
 _VERSION = f"{_MODEL}/versions/{{version}}"
 
 ROUTES = (
-    Route("predict", "POST", "/v1/models/{model}/predict", "Predictions; features are looked up"),
-    Route("features", "POST", "/v1/features/{service}", "Online features of a feature service"),
-    Route("events", "POST", "/v1/sources/{source}/events", "Appends events to a source's log"),
-    Route("models", "GET", "/v1/models", "The served models, and what a request must contain"),
-    Route("health", "GET", "/healthz", "Whether the process answers", is_open=True),
+    Route("predict", "POST", "/v1/models/{model}/predict", "Look up features and predict"),
+    Route("features", "POST", "/v1/features/{service}", "Read a service's online features"),
+    Route("events", "POST", "/v1/sources/{source}/events", "Append events to a source's log"),
+    Route("models", "GET", "/v1/models", "List the served models and their required inputs"),
+    Route("health", "GET", "/healthz", "Liveness check", is_open=True),
     Route("openapi", "GET", "/openapi.json", "This document"),
-    Route("openapi", "GET", "/v1/models/{model}/openapi.json", "The document of one model"),
-    Route("server", "GET", "/v2", "Metadata of the server"),
-    Route("live", "GET", "/v2/health/live", "Whether the process answers", is_open=True),
+    Route("openapi", "GET", "/v1/models/{model}/openapi.json", "OpenAPI document for one model"),
+    Route("server", "GET", "/v2", "Server metadata"),
+    Route("live", "GET", "/v2/health/live", "Liveness check", is_open=True),
     Route("ready", "GET", "/v2/health/ready", "Whether every model is served", is_open=True),
     Route("metadata", "GET", _MODEL, "Inputs and outputs of a model"),
     Route("metadata", "GET", _VERSION, "Inputs and outputs of a model"),
     Route("model_ready", "GET", f"{_MODEL}/ready", "Whether a model is served"),
     Route("model_ready", "GET", f"{_VERSION}/ready", "Whether a model is served"),
-    Route("infer", "POST", f"{_MODEL}/infer", "Scores for features that the client supplies"),
-    Route("infer", "POST", f"{_VERSION}/infer", "Scores for features that the client supplies"),
+    Route("infer", "POST", f"{_MODEL}/infer", "Predict from client-supplied features"),
+    Route("infer", "POST", f"{_VERSION}/infer", "Predict from client-supplied features"),
 )
 
 
@@ -56,16 +56,16 @@ ROUTES = (
 def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
     """The route of a request, and the arguments in its path. Raises NotFound and WrongMethod."""
     matches = [
-        (route, match) for route, path_is in _PATTERNS if (match := path_is(path)) is not None
+        (route, match) for route, matcher in _PATTERNS if (match := matcher(path)) is not None
     ]
     for route, match in matches:
         if route.method == method:
             arguments = {name: unquote(value) for name, value in match.groupdict().items()}
             return route, MappingProxyType(arguments)
     if matches:
-        only = matches[0][0]
-        hint = f"Use {only.method} {only.path}."
-        raise WrongMethod(f"{path} does not accept {method}", hint, only.method)
+        allowed = matches[0][0]
+        hint = f"Use {allowed.method} {allowed.path}."
+        raise WrongMethod(f"{path} does not accept {method}", hint, allowed.method)
     raise NotFound(
         f"{method} {path} is not a route",
         f"Use one of {', '.join(f'{route.method} {route.path}' for route in ROUTES)}.",

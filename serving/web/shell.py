@@ -93,14 +93,14 @@ class BoundedEvents:
 
 
 class AnsweringApp(Protocol):
-    """An ASGI application that can answer short requests at once."""
+    """An ASGI application that can also serve short requests inline."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles one ASGI connection."""
         ...
 
     def at_once(self, call: Call) -> Response | None:
-        """Answers a short request, or returns None if it has to take the usual way."""
+        """Serves a short request inline, or returns None if it needs the ASGI path."""
         ...
 
 
@@ -152,7 +152,7 @@ class PredictionApp:
         await send({"type": "http.response.body", "body": content})
 
     def at_once(self, call: Call) -> Response | None:
-        """Answers a short POST request, unless it has to wait for something."""
+        """Serves a short POST request inline, or returns None if it would have to wait."""
         try:
             route, call.arguments = find("POST", call.path)
         except TondoError:
@@ -168,7 +168,7 @@ class PredictionApp:
         except Exception as error:
             return self._problem(error, call)
         finally:
-            # Other work in the context of this connection must not have them.
+            # Do not leak the ID and deadline to later work on this connection.
             REQUEST_ID.set("")
             set_deadline(ENDLESS)
 

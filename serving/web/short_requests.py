@@ -1,10 +1,9 @@
-"""Answers short requests as soon as they are read, without an ASGI task and its messages.
+"""A fast path that serves short requests as soon as they are read, bypassing ASGI.
 
-A request takes this way if its body is short, and if nothing before it on the connection still
-waits for a response. The handler may also leave it to the usual way, for example because a model
-has to be loaded first.
+A request qualifies if its body is short and no earlier request on the connection is waiting for a
+response. The handler can still fall back to the ASGI path, for example to load a model.
 
-Clients repeat the same headers again and again, so the parser need not read them again either.
+Clients tend to repeat the same headers, so parsed headers are cached.
 """
 
 from __future__ import annotations
@@ -29,21 +28,21 @@ _END = b"\r\n\r\n"
 
 
 class ShortRequests(OneWriteProtocol):
-    """Uvicorn's protocol, which only begins the requests that are not answered at once."""
+    """A Uvicorn protocol that uses ASGI only for requests that cannot be served inline."""
 
     _short: Call | None = None
     """The short request that is being received."""
     _is_between = True
     """Whether the parser has read the last request to its end."""
     _is_first = True
-    """Whether no request was answered since data last came. The others leave the loop to others."""
+    """Whether this is the first request in the received data. Later ones must yield to the loop."""
     _more_scope: Sequence[tuple[str, object]] = ()
-    """What the handler adds to the scope of a request that takes the usual way."""
+    """Extra scope entries that the handler sets for a request on the ASGI path."""
     _data = b""
-    _heard = 0.0
+    _last_active = 0.0
 
     def data_received(self, data: bytes) -> None:
-        """Takes the next bytes from the connection."""
+        """Handles bytes received on the connection."""
         request = self._known(data) if self._is_between and self._is_free() else None
         if request is not None and self._is_answered(request):
             return
@@ -55,11 +54,11 @@ class ShortRequests(OneWriteProtocol):
         self.url, self.headers, self._is_between = b"", [], False
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Takes a header."""
+        """Collects a header."""
         self.headers.append((name.lower(), value))
 
     def on_headers_complete(self) -> None:
-        """Decides which way a request takes."""
+        """Chooses between the fast path and the ASGI path."""
         headers = dict(self.headers)
         if self._is_short(headers):
             path, query = _target(self.url)
@@ -68,7 +67,7 @@ class ShortRequests(OneWriteProtocol):
             self._begin(headers)
 
     def on_body(self, body: bytes) -> None:
-        """Takes a part of the body."""
+        """Collects a chunk of the body."""
         if self._short is None:
             super().on_body(body)
         else:
@@ -87,14 +86,14 @@ class ShortRequests(OneWriteProtocol):
         super().on_message_complete()
 
     def shutdown(self) -> None:
-        """Ends the connection, after the request that it is in."""
+        """Closes the connection after the current request."""
         if self._short is not None:
             self._begin(self._short.headers)
         super().shutdown()
 
     def _is_answered(self, request: Call) -> bool:
-        """Answers a request, unless it has to take the usual way."""
-        self._heard = self.loop.time()
+        """Serves a request inline. Returns False if it needs the ASGI path."""
+        self._last_active = self.loop.time()
         request.came = BUSY.came(self._socket, perf_counter_ns())
         response = FastLane.at_once and FastLane.at_once(request)
         if response is None:
@@ -107,7 +106,7 @@ class ShortRequests(OneWriteProtocol):
         return True
 
     def _known(self, data: bytes) -> Call | None:
-        """The request in these bytes, if they are a whole one with a known head."""
+        """Returns the request if the bytes hold exactly one and its headers are cached."""
         end = data.find(_END) + len(_END)
         head = _heads.get(data[:end])
         if head is None or len(data) - end != head.length:
@@ -145,7 +144,7 @@ class ShortRequests(OneWriteProtocol):
         )
 
     def _begin(self, headers: Mapping[bytes, bytes]) -> None:
-        """Begins a request the usual way, with what has come of it."""
+        """Hands a request to the ASGI path, with the data received so far."""
         url, received, request = self.url, self.headers, self._short
         super().on_message_begin()
         self.url = url
@@ -165,10 +164,10 @@ class ShortRequests(OneWriteProtocol):
     # last request, and starts again for what is left.
 
     def _unset_keepalive_if_required(self) -> None:
-        self._heard = self.loop.time()
+        self._last_active = self.loop.time()
 
     def on_response_complete(self) -> None:
-        """Ends a request that took the usual way."""
+        """Finishes a request that took the ASGI path."""
         timer = self.timeout_keep_alive_task
         super().on_response_complete()
         if timer is not None and timer is not self.timeout_keep_alive_task:
@@ -177,7 +176,7 @@ class ShortRequests(OneWriteProtocol):
     def timeout_keep_alive_handler(self) -> None:
         """Closes the connection if it has been idle for long enough."""
         is_idle = self._short is None and (self.cycle is None or self.cycle.response_complete)
-        since = self._heard if is_idle else self.loop.time()
+        since = self._last_active if is_idle else self.loop.time()
         left = since + self.timeout_keep_alive - self.loop.time()
         if left <= 0:
             super().timeout_keep_alive_handler()
@@ -194,7 +193,7 @@ class ShortRequests(OneWriteProtocol):
 
 
 class _Head(NamedTuple):
-    """What the parser has read of a request before its body."""
+    """A parsed request line and headers."""
 
     path: str
     query: bytes

@@ -35,11 +35,11 @@ class TierPath:
         if scope["type"] == "http":
             scope["path"] = scope["path"].removeprefix(self._path)
             call = Call(scope["path"], dict(scope["headers"]))
-            place = self._responsible(scope["method"], call)
-            if place != self._place.mine:
+            group = self._responsible(scope["method"], call)
+            if group != self._place.mine:
                 started = perf_counter_ns()
                 await drop_body(receive)
-                await _redirect(scope, self._path, path_of(place), send)
+                await _redirect(scope, self._path, path_of(group), send)
                 route, _ = find(scope["method"], call.path)
                 latency_us = (perf_counter_ns() - started) / 1_000
                 self._handler.metrics.answered(route.operation, 308, latency_us)
@@ -49,8 +49,8 @@ class TierPath:
     def at_once(self, call: Call) -> Response | None:
         """Answers a short request for a model of this tier."""
         call.path = call.path.removeprefix(self._path)
-        place = self._responsible("POST", call)
-        return self._app.at_once(call) if place == self._place.mine else None
+        group = self._responsible("POST", call)
+        return self._app.at_once(call) if group == self._place.mine else None
 
     def _responsible(self, method: str, call: Call) -> Whose:
         """The replicas that serve the request. Invalid requests are answered here."""
@@ -67,12 +67,12 @@ class TierPath:
         return self._place.mine if model is None else self._place.of(model.tier)
 
 
-async def _redirect(scope: Scope, here: str, there: str, send: Send) -> None:
+async def _redirect(scope: Scope, old_prefix: str, new_prefix: str, send: Send) -> None:
     path = scope.get("raw_path") or scope["path"].encode()
-    location = there.encode() + path.removeprefix(here.encode())
+    location = new_prefix.encode() + path.removeprefix(old_prefix.encode())
     if scope["query_string"]:
         location += b"?" + scope["query_string"]
-    detail = f"the request is answered at {location.decode('latin-1')}"
+    detail = f"this resource is served at {location.decode('latin-1')}"
     body = orjson.dumps({"title": "Permanent Redirect", "status": 308, "detail": detail})
     headers = [
         (b"location", location),
