@@ -1,1 +1,1 @@
-"""One aggregation algebra for batch, stream and request: empty, add, merge, finish."""
+"""The aggregation algebra (empty, add, merge, finish) shared by batch, streaming and serving."""

@@ -19,12 +19,12 @@ _PLAIN_EVENT = struct.Struct("<qq2xd")
 _INLINE = 64
 """Integers from −64 to 127 take one byte."""
 _SIZES = 192
-"""From here on, a first byte is this plus the size in bytes; 255 means that the size follows."""
+"""A large integer starts with this plus its size in bytes; 255 means that the size follows."""
 _LONG = 255
 
 
 class Writer:
-    """Encodes values."""
+    """Encodes values in the binary format of partial aggregates."""
 
     __slots__ = ("_parts",)
 
@@ -32,7 +32,7 @@ class Writer:
         self._parts = bytearray()
 
     def whole(self, number: int) -> None:
-        """An integer of any size: one byte if it is small, else its size and two's complement."""
+        """Writes an integer: one byte if it is small, otherwise its size and two's complement."""
         if -_INLINE <= number < _SIZES - _INLINE:
             self._parts.append(number + _INLINE)
             return
@@ -45,7 +45,7 @@ class Writer:
         self._parts += number.to_bytes(size, "little", signed=True)
 
     def wholes(self, *numbers: int) -> None:
-        """Several integers."""
+        """Writes several integers."""
         parts = self._parts
         for number in numbers:
             if -_INLINE <= number < _SIZES - _INLINE:
@@ -54,24 +54,24 @@ class Writer:
                 self.whole(number)
 
     def time(self, time: int) -> None:
-        """A time in µs, in eight bytes."""
+        """Writes a timestamp (µs) as eight bytes."""
         self._parts += _TIME.pack(time)
 
     def times(self, one: int, other: int) -> None:
-        """Two times."""
+        """Writes two timestamps (µs)."""
         self._parts += _TIMES.pack(one, other)
 
     def written(self, data: bytes) -> None:
-        """The output of another writer, as it is."""
+        """Appends bytes that are already encoded."""
         self._parts += data
 
     def raw(self, data: bytes) -> None:
-        """Bytes, preceded by their length."""
+        """Writes length-prefixed bytes."""
         self.whole(len(data))
         self._parts += data
 
     def value(self, value: Any) -> None:
-        """None, a bool, int, float, str or bytes, or a list of them."""
+        """Writes None, a bool, int, float, str or bytes, or a list of them, with a type tag."""
         if value is None:
             self._parts += b"n"
         elif isinstance(value, bool):
@@ -97,100 +97,100 @@ class Writer:
             self.value(value)
 
     def done(self) -> bytes:
-        """Everything written so far."""
+        """Returns the bytes written so far."""
         return bytes(self._parts)
 
 
 class Reader:
-    """Decodes what a Writer has written. Raises DamagedData for anything else."""
+    """Decodes the binary format of partial aggregates. Raises DamagedData for invalid input."""
 
     __slots__ = ("_at", "_data")
 
-    def __init__(self, data: bytes, at: int = 0) -> None:
+    def __init__(self, data: bytes, offset: int = 0) -> None:
         self._data = data
-        self._at = at
+        self._at = offset
 
     def whole(self) -> int:
-        """An integer."""
-        at = self._at
+        """Reads an integer."""
+        offset = self._at
         try:
-            first = self._data[at]
+            first = self._data[offset]
         except IndexError:
             raise damaged() from None
-        self._at = at = at + 1
+        self._at = offset = offset + 1
         if first < _SIZES:
             return first - _INLINE
         size = first - _SIZES if first < _LONG else self.whole()
-        at = self._at
-        end = at + size
+        offset = self._at
+        end = offset + size
         if size < 1 or end > len(self._data):
             raise damaged()
         self._at = end
-        return int.from_bytes(self._data[at:end], "little", signed=True)
+        return int.from_bytes(self._data[offset:end], "little", signed=True)
 
     def wholes(self, count: int) -> list[int]:
-        """``count`` integers."""
-        data, at, numbers = self._data, self._at, []
+        """Reads ``count`` integers."""
+        data, offset, numbers = self._data, self._at, []
         for _ in range(count):
-            first = data[at] if at < len(data) else _SIZES
-            at += 1
+            first = data[offset] if offset < len(data) else _SIZES
+            offset += 1
             if first < _SIZES:
                 numbers.append(first - _INLINE)
                 continue
-            end = at + first - _SIZES
-            if at < end <= len(data) and first < _LONG:
-                numbers.append(int.from_bytes(data[at:end], "little", signed=True))
-                at = end
+            end = offset + first - _SIZES
+            if offset < end <= len(data) and first < _LONG:
+                numbers.append(int.from_bytes(data[offset:end], "little", signed=True))
+                offset = end
             else:  # very large, or damaged
-                self._at = at - 1
+                self._at = offset - 1
                 numbers.append(self.whole())
-                at = self._at
-        self._at = at
+                offset = self._at
+        self._at = offset
         return numbers
 
     def event(self) -> tuple[int, int, Any, Any]:
-        """An event as the algebra ``Ends`` writes it: two times, the sequence and the value."""
-        at = self._at
-        if self._data[at + _TIMES.size : at + _TIMES.size + 2] == b"nf":
+        """Reads an event of a ``first`` or ``last`` partial: two timestamps, sequence, value."""
+        offset = self._at
+        if self._data[offset + _TIMES.size : offset + _TIMES.size + 2] == b"nf":
             try:
-                time, available, value = _PLAIN_EVENT.unpack_from(self._data, at)
+                time, available, value = _PLAIN_EVENT.unpack_from(self._data, offset)
             except struct.error:
                 raise damaged() from None
-            self._at = at + _PLAIN_EVENT.size
+            self._at = offset + _PLAIN_EVENT.size
             return time, available, None, value
         return (*self.times(), self.value(), self.value())
 
     def time(self) -> int:
-        """A time in µs."""
-        at = self._at
-        self._at = at + _TIME.size
+        """Reads a timestamp (µs)."""
+        offset = self._at
+        self._at = offset + _TIME.size
         try:
-            (time,) = _TIME.unpack_from(self._data, at)
+            (time,) = _TIME.unpack_from(self._data, offset)
         except struct.error:
             raise damaged() from None
         return int(time)
 
     def times(self) -> tuple[int, int]:
-        """Two times."""
-        at = self._at
-        self._at = at + _TIMES.size
+        """Reads two timestamps (µs)."""
+        offset = self._at
+        self._at = offset + _TIMES.size
         try:
-            one, other = _TIMES.unpack_from(self._data, at)
+            first, second = _TIMES.unpack_from(self._data, offset)
         except struct.error:
             raise damaged() from None
-        return one, other
+        return first, second
 
     def many_times(self, count: int) -> tuple[int, ...]:
-        """``count`` times."""
-        at = self._at
-        self._at = at + _TIME.size * count
+        """Reads ``count`` timestamps (µs)."""
+        offset = self._at
+        self._at = offset + _TIME.size * count
         try:
-            return struct.unpack_from(f"<{count}q", self._data, at)
+            return struct.unpack_from(f"<{count}q", self._data, offset)
         except struct.error:
             raise damaged() from None
 
     def raw(self) -> bytes:
-        """Bytes, preceded by their length."""
+        """Reads length-prefixed bytes."""
         size = self.whole()
         end = self._at + size
         if size < 0 or end > len(self._data):
@@ -200,14 +200,14 @@ class Reader:
         return bytes(data)
 
     def value(self) -> Any:
-        """None, a bool, int, float, str or bytes, or a list of them."""
-        at = self._at
-        kind = self._data[at : at + 1]
-        self._at = at = at + 1
+        """Reads a tagged value: None, a bool, int, float, str or bytes, or a list of them."""
+        offset = self._at
+        kind = self._data[offset : offset + 1]
+        self._at = offset = offset + 1
         if kind == b"f":
-            self._at = at + _FLOAT.size
+            self._at = offset + _FLOAT.size
             try:
-                return _FLOAT.unpack_from(self._data, at)[0]
+                return _FLOAT.unpack_from(self._data, offset)[0]
             except struct.error:
                 raise damaged() from None
         if kind == b"n":

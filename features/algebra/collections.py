@@ -1,7 +1,7 @@
 """Aggregations that keep many values: distinct, histogram, quantiles, and a map by group.
 
-Their size is limited. A partial that exceeds its limit is ``OVER`` from then on, whatever the order
-of the events.
+Their size is limited. A partial that exceeds its limit is ``OVER`` from then on, regardless of the
+order of the events.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Bounded(Algebra):
     """A map from values or groups to partials of an inner algebra, with a limit on its entries."""
 
     _bound: int
-    _what: str
+    _entry_label: str
 
     def __init__(self, inner: Algebra) -> None:
         self._inner = inner
@@ -43,36 +43,36 @@ class Bounded(Algebra):
         """The partial with one more value in an entry; None only creates the entry."""
         if partial == OVER:
             return OVER
-        known = partial.get(entry)
-        held = self._inner.empty() if known is None else known
-        held = held if value is None else self._inner.add(held, value, order)
-        return self._checked({**partial, entry: held})
+        existing = partial.get(entry)
+        inner = self._inner.empty() if existing is None else existing
+        inner = inner if value is None else self._inner.add(inner, value, order)
+        return self._checked({**partial, entry: inner})
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         if OVER in (a, b):
             return OVER
         merged = dict(a)
-        for entry, held in b.items():
-            known = merged.get(entry)
-            merged[entry] = held if known is None else self._inner.merge(known, held)
+        for entry, inner in b.items():
+            existing = merged.get(entry)
+            merged[entry] = inner if existing is None else self._inner.merge(existing, inner)
         return self._checked(merged)
 
     def entries(self, partial: Partial) -> dict[Any, Any]:
         """The entries in order. Raises ValueStateError if the limit was exceeded."""
         if partial == OVER:
-            raise ValueStateError(f"more than {self._bound:,} {self._what}")
+            raise ValueStateError(f"more than {self._bound:,} {self._entry_label}")
         return {entry: partial[entry] for entry in sorted(partial, key=entry_key)}
 
     def write(self, partial: Partial, out: Writer) -> None:
-        """The entries in order, each with its partial; −1 if the limit was exceeded."""
+        """Writes the sorted entries with their partials, or −1 if the limit was exceeded."""
         if partial == OVER:
             out.whole(-1)
             return
         entries = self.entries(partial)
         out.whole(len(entries))
-        for entry, held in entries.items():
+        for entry, inner in entries.items():
             out.value(entry)
-            self._inner.write(held, out)
+            self._inner.write(inner, out)
 
     def read(self, data: Reader) -> Partial:
         size = data.whole()
@@ -87,19 +87,19 @@ class Bounded(Algebra):
 class Distinct(Bounded):
     """The number of distinct values; NaN counts as one value."""
 
-    _bound, _what = MAX_DISTINCT, "distinct values"
+    _bound, _entry_label = MAX_DISTINCT, "distinct values"
 
     def finish(self, partial: Partial) -> int:
         return len(self.entries(partial))
 
 
 class Histogram(Bounded):
-    """How often each value occurs, by its text; NaN counts as one value."""
+    """Counts the occurrences of each value; NaN counts as one value."""
 
-    _bound, _what = MAX_HISTOGRAM, "values in a histogram"
+    _bound, _entry_label = MAX_HISTOGRAM, "values in a histogram"
 
     def finish(self, partial: Partial) -> dict[str, int]:
-        """Counts by the value's text, in order. Raises ValueStateError above the limit."""
+        """Returns the counts, sorted by string key. Raises ValueStateError above the limit."""
         counts = {value_text(value): count for value, count in self.entries(partial).items()}
         return dict(sorted(counts.items()))
 
@@ -129,7 +129,7 @@ class Quantiles(Algebra):
         return merged
 
     def finish(self, partial: Partial) -> list[float] | None:
-        """The middles of the buckets that hold the nearest ranks."""
+        """Returns each quantile as the midpoint of the bucket that contains its nearest rank."""
         if not partial:
             return None
         ordered = sorted(partial.items())
@@ -149,7 +149,7 @@ class Quantiles(Algebra):
 class Grouped(Bounded):
     """A map with the inner aggregation for each group; its values are (group, value or None)."""
 
-    _bound, _what = MAX_GROUPS, "groups"
+    _bound, _entry_label = MAX_GROUPS, "groups"
 
     def __init__(self, inner: Algebra, is_count: bool) -> None:
         super().__init__(inner)
@@ -159,15 +159,15 @@ class Grouped(Bounded):
         return self._with_entry(partial, *value, order)
 
     def finish(self, partial: Partial) -> dict[str, Any] | None:
-        """Results by the group's text, without nulls. If empty: None, or a map for counts."""
+        """Returns the non-null results by group. An empty result is None, or {} for counts."""
         entries = self.entries(partial)
-        finished = {value_text(g): self._inner.finish(held) for g, held in entries.items()}
-        kept = {g: finished[g] for g in sorted(finished) if finished[g] is not None}
-        return kept if kept or self._is_count else None
+        results = {value_text(g): self._inner.finish(inner) for g, inner in entries.items()}
+        non_null = {g: results[g] for g in sorted(results) if results[g] is not None}
+        return non_null if non_null or self._is_count else None
 
 
 def named_nan(value: Any) -> Any:
-    """The value as an entry: None for NaN, which does not equal itself. No value is null."""
+    """Maps NaN to None for use as a dict key, since NaN != NaN. Real values are never null."""
     return None if is_nan(value) else value
 
 
@@ -177,7 +177,7 @@ def entry_key(entry: Any) -> tuple[bool, Any]:
 
 
 def value_text(value: Any) -> str:
-    """A value as the key of a map: strings as they are, numbers as in JSON."""
+    """Formats a value as a map key: strings unchanged, numbers as in JSON."""
     if value is None:
         return "nan"
     if isinstance(value, bool):
@@ -200,15 +200,15 @@ def bucket_of(value: float) -> int:
 
 
 def middle_of(bucket: int) -> float:
-    """The middle of a bucket."""
+    """Returns the midpoint of a bucket."""
     if bucket == _NAN_BUCKET:
         return math.nan
     if bucket == _ZERO_BUCKET:
         return 0.0
     if abs(bucket) == _INFINITE:
         return math.copysign(math.inf, bucket)
-    exponent, place = divmod(abs(bucket) - _OFFSET, _OCTAVE)
-    middle = 0.5 + (place + 0.5) / (2 * _OCTAVE)
+    exponent, sub_bucket = divmod(abs(bucket) - _OFFSET, _OCTAVE)
+    middle = 0.5 + (sub_bucket + 0.5) / (2 * _OCTAVE)
     return math.copysign(_scaled(middle, exponent), bucket)
 
 
@@ -224,10 +224,10 @@ def nearest_rank(quantile: float, total: int) -> int:
     return max(1, math.ceil(quantile * total))
 
 
-def _at_rank(ordered: list[tuple[int, int]], rank: int) -> float:
-    seen = 0
-    for bucket, count in ordered:
-        seen += count
-        if seen >= rank:
+def _at_rank(buckets: list[tuple[int, int]], rank: int) -> float:
+    cumulative = 0
+    for bucket, count in buckets:
+        cumulative += count
+        if cumulative >= rank:
             return middle_of(bucket)
-    return middle_of(ordered[-1][0])
+    return middle_of(buckets[-1][0])

@@ -1,4 +1,4 @@
-"""The compiled aggregations of a view: what they take from events, their algebras and groups."""
+"""A view's compiled aggregations: their inputs, algebras and storage groups."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _FEW = 8
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """What an aggregation takes from a block of events; all arrays have the same length.
+    """An aggregation's input from a block of events; all arrays have the same length.
 
     ``chosen``: whether the event counts. ``values``: null where there is none. ``failed``: where
     the value could not be computed, or None. ``groups``: the values of the column to group by, or
@@ -51,7 +51,7 @@ class Taken:
 class CompiledAggregation:
     """One aggregation with its algebra; ``window`` and ``hop`` are in µs, None without a window.
 
-    ``inner`` is the algebra without support for groups, failures and cancelled events.
+    ``inner`` is the algebra without support for groups, failures and canceled events.
     """
 
     name: str
@@ -68,7 +68,7 @@ class CompiledAggregation:
     _before_image: str | None = None
 
     def take(self, columns: Mapping[str, pa.Array], size: int) -> Taken:
-        """What it takes from events given as columns."""
+        """Computes the aggregation's input from the columns of ``size`` events."""
         q = pa.nulls(size)  # aggregations cannot read q, and an array of nulls takes no memory
         chosen, failed = np.ones(size, dtype=bool), None
         if self._condition is not None:
@@ -86,8 +86,8 @@ class CompiledAggregation:
     def _signs(self, columns: Mapping[str, pa.Array]) -> Any:
         if self._before_image is None:
             return None
-        back = columns[self._before_image].fill_null(False).to_numpy(zero_copy_only=False)
-        return np.where(back, -1, 1)
+        is_retraction = columns[self._before_image].fill_null(False).to_numpy(zero_copy_only=False)
+        return np.where(is_retraction, -1, 1)
 
     def _values(
         self, columns: Mapping[str, pa.Array], q: pa.Array, chosen: Any, failed: Any
@@ -112,10 +112,10 @@ def compile_aggregation(
 ) -> CompiledAggregation:
     """Compiles an aggregation over a source's columns.
 
-    Raises DefinitionError if it does not fit them; running it raises nothing.
+    Raises DefinitionError if it does not match the schema. The compiled aggregation never raises.
     """
     dtype = value_dtype(spec, schema)
-    failing = any(can_fail(typed(e, schema)) for e in spec.expressions())
+    is_fallible = any(can_fail(typed(e, schema)) for e in spec.expressions())
     inner = _inner(spec, dtype)
     algebra: Algebra = inner if spec.group is None else Grouped(inner, spec.kind in COUNTS)
     algebra = algebra if before_image is None else _Reversible(algebra)
@@ -123,35 +123,35 @@ def compile_aggregation(
         name=name,
         spec=spec,
         dtype=dtype,
-        algebra=_Fallible(algebra) if failing else algebra,
+        algebra=_Fallible(algebra) if is_fallible else algebra,
         inner=inner,
         window=spec.window,
         hop=None if spec.window is None else hop_of(spec.window, view_hop),
         is_count=spec.kind in COUNTS,
-        can_fail=failing,
+        can_fail=is_fallible,
         _value=None if spec.of is None else compile_columns(spec.of, schema),
         _condition=None if spec.condition is None else compile_columns(spec.condition, schema),
         _before_image=before_image,
     )
 
 
-def plain_values(taken: Taken, dtype: DType) -> list[Any]:
-    """What to add for each event: None is nothing, FAILED a failure.
+def plain_values(inputs: Taken, dtype: DType) -> list[Any]:
+    """Returns the value to add for each event: None to skip it, FAILED for an error.
 
-    Values are (group, value) if grouped, and (value, sign) if events can be cancelled.
+    Values are (group, value) if grouped, and (value, sign) if events can be canceled.
     """
-    size = len(taken.chosen)
-    values = [1] * size if taken.values is None else plain(taken.values, dtype)
-    if taken.groups is not None:
-        groups = plain(taken.groups, "")
+    size = len(inputs.chosen)
+    values = [1] * size if inputs.values is None else plain(inputs.values, dtype)
+    if inputs.groups is not None:
+        groups = plain(inputs.groups, "")
         values = list(zip(groups, values, strict=True))
-    if taken.signs is not None:
-        signed = zip(values, taken.signs.tolist(), strict=True)
+    if inputs.signs is not None:
+        signed = zip(values, inputs.signs.tolist(), strict=True)
         values = [None if value is None else (value, sign) for value, sign in signed]
-    chosen = taken.chosen.tolist()
+    chosen = inputs.chosen.tolist()
     values = [value if c else None for value, c in zip(values, chosen, strict=True)]
-    if taken.failed is not None:
-        for i in np.flatnonzero(taken.failed):
+    if inputs.failed is not None:
+        for i in np.flatnonzero(inputs.failed):
             values[i] = FAILED
     return values
 
@@ -217,10 +217,10 @@ class _Fallible(Algebra):
         return 0, self._inner.empty()
 
     def add(self, partial: Partial, value: Any, order: Order) -> Partial:
-        failures, held = partial
+        failures, inner = partial
         if value is FAILED:
-            return failures + 1, held
-        return failures, self._inner.add(held, value, order)
+            return failures + 1, inner
+        return failures, self._inner.add(inner, value, order)
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         return a[0] + b[0], self._inner.merge(a[1], b[1])
@@ -239,7 +239,7 @@ class _Fallible(Algebra):
 
 
 def negative(partial: Partial) -> Partial:
-    """The partial that cancels this one when the two are merged."""
+    """Returns the inverse of a partial, which cancels it when the two are merged."""
     if isinstance(partial, Scaled):
         return Scaled(-partial.mantissa, partial.exponent)
     if isinstance(partial, tuple):
@@ -250,7 +250,7 @@ def negative(partial: Partial) -> Partial:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Aggregations that are stored and read together; ``members`` are their numbers.
+    """Aggregations that are stored and read together; ``members`` are their indexes.
 
     They share one window length and hop (µs), or have no window.
     """
@@ -270,7 +270,7 @@ class Slots(tuple[CompiledAggregation, ...]):
 
     groups: tuple[Group, ...]
     places: tuple[tuple[int, int], ...]
-    """For each aggregation the number of its group, and its position in it."""
+    """The (group index, index within the group) of each aggregation."""
     header: struct.Struct
     """The header of a packed cell: its format, the number of blocks, and their offsets."""
 
@@ -278,21 +278,21 @@ class Slots(tuple[CompiledAggregation, ...]):
         """Groups the aggregations of a view, given in order."""
         new = super().__new__(cls, slots)
         new.groups = _groups(new)
-        places = {
-            index: (number, place)
-            for number, group in enumerate(new.groups)
-            for place, index in enumerate(group.members)
+        locations = {
+            index: (group_index, member_index)
+            for group_index, group in enumerate(new.groups)
+            for member_index, index in enumerate(group.members)
         }
         new.header = struct.Struct(f"<BH{len(new.groups) + 1}I")
-        new.places = tuple(places[index] for index in range(len(new)))
+        new.places = tuple(locations[index] for index in range(len(new)))
         return new
 
 
 def _groups(slots: Slots) -> tuple[Group, ...]:
     groups: dict[Any, list[int]] = {}
     for index, slot in enumerate(slots):
-        alone = index if _may_keep_many(slot) else -1
-        groups.setdefault((slot.window, slot.hop, alone), []).append(index)
+        separate_key = index if _may_keep_many(slot) else -1
+        groups.setdefault((slot.window, slot.hop, separate_key), []).append(index)
     return tuple(
         Group(window, hop, tuple(members), tuple(slots[index].algebra for index in members))
         for (window, hop, _), members in groups.items()

@@ -29,7 +29,7 @@ ZERO = Scaled(0, 0)
 
 
 class Specials(NamedTuple):
-    """How many values were NaN, +inf and −inf."""
+    """The numbers of NaN, +inf and −inf values."""
 
     nan: int = 0
     plus: int = 0
@@ -48,17 +48,17 @@ def normal(mantissa: int, exponent: int) -> Scaled:
 
 
 def plus(a: Scaled, b: Scaled) -> Scaled:
-    """The exact sum."""
-    (one, low), (other, exponent) = a, b
-    if not one:
+    """Adds two scaled integers exactly."""
+    (left, low), (right, exponent) = a, b
+    if not left:
         return b
-    if not other:
+    if not right:
         return a
     if low > exponent:
-        one, low = one << (low - exponent), exponent
+        left, low = left << (low - exponent), exponent
     else:
-        other <<= exponent - low
-    return normal(one + other, low)
+        right <<= exponent - low
+    return normal(left + right, low)
 
 
 def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], int]:
@@ -69,17 +69,17 @@ def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], 
     if not len(values):
         return np.zeros(0, dtype=np.int64), 0
     mantissas, exponents = np.frexp(values)
-    whole = np.ldexp(mantissas, _MANTISSA_BITS).astype(np.int64)
-    lowest = whole & -whole
-    zeros = np.where(whole == 0, 0, np.frexp(lowest.astype(np.float64))[1] - 1)
-    exponent = np.where(whole == 0, 2_000, exponents.astype(np.int64) - _MANTISSA_BITS + zeros)
+    integers = np.ldexp(mantissas, _MANTISSA_BITS).astype(np.int64)
+    lowest = integers & -integers
+    zeros = np.where(integers == 0, 0, np.frexp(lowest.astype(np.float64))[1] - 1)
+    exponent = np.where(integers == 0, 2_000, exponents.astype(np.int64) - _MANTISSA_BITS + zeros)
     low = int(exponent.min())
     if low == 2_000:
         return np.zeros(len(values), dtype=np.int64), 0
-    if int(exponents[whole != 0].max()) - low <= _MANTISSA_BITS:
+    if int(exponents[integers != 0].max()) - low <= _MANTISSA_BITS:
         return np.ldexp(values, -low).astype(np.int64), low
-    shifts = np.where(whole == 0, 0, exponent - low)
-    odd = whole >> zeros
+    shifts = np.where(integers == 0, 0, exponent - low)
+    odd = integers >> zeros
     return [m << s for m, s in zip(odd.tolist(), shifts.tolist(), strict=True)], low
 
 
@@ -110,7 +110,7 @@ def ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
 
 
 def special_sum(specials: Specials) -> float | None:
-    """The sum of values that include NaN or infinities; None if there are none of these."""
+    """Returns the sum implied by NaNs and infinities, or None if all values are finite."""
     if specials == NO_SPECIALS:
         return None
     if specials.nan or (specials.plus and specials.minus):

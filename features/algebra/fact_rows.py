@@ -1,4 +1,4 @@
-"""Chooses one whole row where a load of facts has several for the same key."""
+"""Selects one row when a load of facts has several rows with the same key."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.features.definitions.views import FeatureView
 
 
 def fact_id(view: FeatureView) -> tuple[str, ...]:
-    """The columns in which rows agree that compete for being the one fact; empty if none compete.
+    """Returns the columns that identify duplicate facts, or () if the view does not deduplicate.
 
     A view with ``where``, ``by`` or ``k`` expects several rows for a key, and gets all of them.
     """
@@ -26,23 +26,25 @@ def fact_id(view: FeatureView) -> tuple[str, ...]:
 
 
 def whole_facts(events: pa.Table, view: FeatureView) -> pa.Table:
-    """The events with one row for each key and load, so that features never mix rows.
+    """Returns one row per key and load, so that features never mix values from different rows.
 
-    That is the row with the largest values, column by column in order of names; null is lowest.
+    The row with the largest values wins. Columns are compared in name order, and null is lowest.
     """
     names, source = fact_id(view), view.source
     if not names or not events.num_rows:
         return events
     codes = id_codes(joined_ids([*typed_columns(events, source, names).values()]))
-    rivals = np.flatnonzero((np.bincount(codes + 1)[codes + 1] > 1) & (codes >= 0))
-    if not len(rivals):
+    duplicates = np.flatnonzero((np.bincount(codes + 1)[codes + 1] > 1) & (codes >= 0))
+    if not len(duplicates):
         return events
-    known = set(events.column_names)
-    deciding = [name for name in source.deciding_columns(known) if name in known]
-    values = typed_columns(events.select(deciding).take(pa.array(rivals)), source, deciding)
-    content = pa.table({"": codes[rivals], **{n: sortable(v) for n, v in values.items()}})
+    column_names = set(events.column_names)
+    tie_breakers = [name for name in source.deciding_columns(column_names) if name in column_names]
+    values = typed_columns(
+        events.select(tie_breakers).take(pa.array(duplicates)), source, tie_breakers
+    )
+    content = pa.table({"": codes[duplicates], **{n: sortable(v) for n, v in values.items()}})
     by_content = pc.sort_indices(content, [(name, "descending") for name in content.column_names])
-    order = rivals[by_content.to_numpy()]
-    counts = np.ones(events.num_rows, dtype=bool)
-    counts[order[1:]] = codes[order[1:]] != codes[order[:-1]]
-    return events.filter(pa.array(counts))
+    order = duplicates[by_content.to_numpy()]
+    is_selected = np.ones(events.num_rows, dtype=bool)
+    is_selected[order[1:]] = codes[order[1:]] != codes[order[:-1]]
+    return events.filter(pa.array(is_selected))

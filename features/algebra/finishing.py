@@ -41,9 +41,9 @@ Finish = Callable[[list[bytes], list[int]], Finished]
 _EMPTY: Finished = (None, "empty")
 _ERROR: Finished = (None, "error")
 _ZERO = 64
-"""The byte for 0; other small integers are this plus their value, see ``Writer.whole``."""
+"""The byte for 0; other small integers are this plus their value (see bytes.py)."""
 _SMALL = 128
-"""From here on, a first byte minus ``_ZERO`` gives the number of bytes that follow."""
+"""A first byte of ``_ZERO + _SMALL + n`` starts an integer of ``n`` bytes."""
 _LONG = 191
 _FLOAT, _NONE = ord("f"), ord("n")
 _float_at = struct.Struct("<d").unpack_from
@@ -72,9 +72,9 @@ def finish_of(slot: CompiledAggregation) -> Finish:
 
 
 def _by_algebra(algebra: Algebra) -> Finish:
-    def finish(datas: list[bytes], offsets: list[int]) -> Finished:
+    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
         merged = None
-        for i, data in enumerate(datas):
+        for i, data in enumerate(buffers):
             source = Reader(data, offsets[i])
             partial = algebra.read(source)
             merged = partial if i == 0 else algebra.merge(merged, partial)
@@ -84,9 +84,9 @@ def _by_algebra(algebra: Algebra) -> Finish:
     return finish
 
 
-def _count(datas: list[bytes], offsets: list[int]) -> Finished:
+def _count(buffers: list[bytes], offsets: list[int]) -> Finished:
     total = 0
-    for i, data in enumerate(datas):
+    for i, data in enumerate(buffers):
         offset = offsets[i]
         count = data[offset] - _ZERO
         offsets[i] = offset + 1
@@ -96,8 +96,8 @@ def _count(datas: list[bytes], offsets: list[int]) -> Finished:
     return (total, "value") if total else (0, "empty")
 
 
-def _int_sum(datas: list[bytes], offsets: list[int]) -> Finished:
-    count, total = _int_parts(datas, offsets)
+def _int_sum(buffers: list[bytes], offsets: list[int]) -> Finished:
+    count, total = _int_parts(buffers, offsets)
     if not count:
         return _EMPTY
     try:
@@ -106,36 +106,36 @@ def _int_sum(datas: list[bytes], offsets: list[int]) -> Finished:
         return _ERROR
 
 
-def _int_mean(datas: list[bytes], offsets: list[int]) -> Finished:
-    count, total = _int_parts(datas, offsets)
+def _int_mean(buffers: list[bytes], offsets: list[int]) -> Finished:
+    count, total = _int_parts(buffers, offsets)
     return (exact.ratio(total, count), "value") if count else _EMPTY
 
 
-def _int_parts(datas: list[bytes], offsets: list[int]) -> tuple[int, int]:
+def _int_parts(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
     counts = total = 0
-    for i, data in enumerate(datas):
+    for i, data in enumerate(buffers):
         offset = offsets[i]
         count = data[offset] - _ZERO
         offset += 1
         if count >= _SMALL:
             count, offset = _large(data, offset - 1)
-        whole = data[offset] - _ZERO
+        subtotal = data[offset] - _ZERO
         offset += 1
-        if whole >= _SMALL:
-            whole, offset = _large(data, offset - 1)
+        if subtotal >= _SMALL:
+            subtotal, offset = _large(data, offset - 1)
         offsets[i] = offset
         counts += count
-        total += whole
+        total += subtotal
     return counts, total
 
 
 def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finish:
-    slow = _by_algebra(algebra)
+    fallback = _by_algebra(algebra)
 
-    def finish(datas: list[bytes], offsets: list[int]) -> Finished:
-        before = offsets.copy()
+    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
+        start_offsets = offsets.copy()
         counts = total = low = 0
-        for i, data in enumerate(datas):
+        for i, data in enumerate(buffers):
             offset = offsets[i]
             count = data[offset] - _ZERO
             offset += 1
@@ -143,7 +143,7 @@ def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finish:
                 count, offset = _large(data, offset - 1)
             mantissa = data[offset] - _ZERO
             offset += 1
-            if _SMALL <= mantissa < _LONG:  # nearly always, so without a call
+            if _SMALL <= mantissa < _LONG:  # the common case, inlined for speed
                 end = offset + mantissa - _SMALL
                 mantissa, offset = _from_bytes(data[offset:end], "little", signed=True), end
             elif mantissa == _LONG:
@@ -153,8 +153,8 @@ def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finish:
             if exponent >= _SMALL:
                 exponent, offset = _large(data, offset - 1)
             if data[offset] != _ZERO:  # NaN or an infinity
-                offsets[:] = before
-                return slow(datas, offsets)
+                offsets[:] = start_offsets
+                return fallback(buffers, offsets)
             offsets[i] = offset + 1
             counts += count
             if exponent >= low:
@@ -169,20 +169,20 @@ def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finish:
 
 
 def _extreme(algebra: Extreme, *, is_greatest: bool) -> Finish:
-    slow = _by_algebra(algebra)
+    fallback = _by_algebra(algebra)
 
-    def finish(datas: list[bytes], offsets: list[int]) -> Finished:
-        before = offsets.copy()
+    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
+        start_offsets = offsets.copy()
         best = None
-        for i, data in enumerate(datas):
+        for i, data in enumerate(buffers):
             offset = offsets[i]
             kind = data[offset]
             if kind == _NONE:
                 offsets[i] = offset + 1
                 continue
             if kind != _FLOAT:
-                offsets[:] = before
-                return slow(datas, offsets)
+                offsets[:] = start_offsets
+                return fallback(buffers, offsets)
             (value,) = _float_at(data, offset + 1)
             offsets[i] = offset + 9
             if value != value:
@@ -195,23 +195,23 @@ def _extreme(algebra: Extreme, *, is_greatest: bool) -> Finish:
 
 
 def _end(algebra: Ends, *, is_last: bool) -> Finish:
-    slow = _by_algebra(algebra)
+    fallback = _by_algebra(algebra)
 
-    def finish(datas: list[bytes], offsets: list[int]) -> Finished:
-        before = offsets.copy()
+    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
+        start_offsets = offsets.copy()
         best, chosen = None, None
-        for i, data in enumerate(datas):
+        for i, data in enumerate(buffers):
             offset = offsets[i]
             if data[offset] == _ZERO:
                 offsets[i] = offset + 1
                 continue
             if len(data) < offset + _EVENT.size:
-                offsets[:] = before
-                return slow(datas, offsets)
+                offsets[:] = start_offsets
+                return fallback(buffers, offsets)
             time, kinds, value = _event_at(data, offset)
             if kinds != _PLAIN or time == best:  # a sequence, no float, or a tie
-                offsets[:] = before
-                return slow(datas, offsets)
+                offsets[:] = start_offsets
+                return fallback(buffers, offsets)
             offsets[i] = offset + _EVENT.size
             if best is None or (time > best) == is_last:
                 best, chosen = time, value
@@ -227,74 +227,74 @@ def _large(data: bytes, offset: int) -> tuple[int, int]:
 
 
 class GroupReader:
-    """Reads cells without waiting events; ``places`` are the requested positions in the group."""
+    """Reads selected aggregations of a group from cells that have no future events."""
 
-    def __init__(self, slots: Slots, number: int, places: Sequence[int]) -> None:
+    def __init__(self, slots: Slots, number: int, indexes: Sequence[int]) -> None:
         group = slots.groups[number]
         self.number = number
         self.window, self.hop = group.window or 0, group.hop or 1
-        self.members = [group.members[place] for place in places]
-        self._places = places
-        self._finishes = [finish_of(slots[i]) for i in group.members[: max(places) + 1]]
-        self._are_all = len(places) == len(group.members)
-        algebras = [group.algebras[place] for place in places]
+        self.members = [group.members[index] for index in indexes]
+        self._places = indexes
+        self._finishes = [finish_of(slots[i]) for i in group.members[: max(indexes) + 1]]
+        self._are_all = len(indexes) == len(group.members)
+        algebras = [group.algebras[index] for index in indexes]
         self._nothing: list[Finished] = [finished(a, a.empty()) for a in algebras]
         self._times = struct.Struct(f"<{len(group.members)}q")
 
     def since(self, cells: Sequence[OpenCell], start: int) -> list[Finished]:
         """The values over the events from ``start`` (µs) on. Raises DamagedData."""
-        datas: list[bytes] = []
+        buffers: list[bytes] = []
         offsets: list[int] = []
         try:
             for cell in cells:
-                cell.place_since(self.number, start, datas, offsets)
-            return self._finished(datas, offsets)
+                cell.place_since(self.number, start, buffers, offsets)
+            return self._finished(buffers, offsets)
         except _DAMAGED:
             raise damaged() from None
 
     def whole(
         self, cells: Sequence[OpenCell], q: int, ttl: int | None
     ) -> tuple[list[Finished], int]:
-        """The values over all events at ``q``, and when (µs) the next one expires by ``ttl``."""
-        datas: list[bytes] = []
+        """Returns the unwindowed values at ``q``, and the time (µs) of the next TTL expiry."""
+        buffers: list[bytes] = []
         offsets: list[int] = []
         for cell in cells:
-            cell.place_whole(self.number, datas, offsets)
-        if not datas:
+            cell.place_whole(self.number, buffers, offsets)
+        if not buffers:
             return self._nothing, FOREVER
         try:
-            newest = () if ttl is None else self._newest(datas, offsets)
-            values = self._finished(datas, [offset + self._times.size for offset in offsets])
+            newest = () if ttl is None else self._newest(buffers, offsets)
+            values = self._finished(buffers, [offset + self._times.size for offset in offsets])
         except _DAMAGED:
             raise damaged() from None
         return (values, FOREVER) if ttl is None else self._unexpired(values, newest, q, ttl)
 
-    def _finished(self, datas: list[bytes], offsets: list[int]) -> list[Finished]:
-        if not datas:
+    def _finished(self, buffers: list[bytes], offsets: list[int]) -> list[Finished]:
+        if not buffers:
             return self._nothing
-        values = [finish(datas, offsets) for finish in self._finishes]
-        for data, offset in zip(datas, offsets, strict=True):
+        values = [finish(buffers, offsets) for finish in self._finishes]
+        for data, offset in zip(buffers, offsets, strict=True):
             if offset > len(data):
                 raise damaged()
-        return values if self._are_all else [values[place] for place in self._places]
+        return values if self._are_all else [values[index] for index in self._places]
 
     def _unexpired(
         self, values: list[Finished], newest: Sequence[int], q: int, ttl: int
     ) -> tuple[list[Finished], int]:
-        """Marks expired values by their newest event times (µs); returns the same as ``whole``."""
+        """Marks the expired values. Returns all values and the time (µs) of the next expiry."""
         oldest = min(newest)
         if oldest != NEVER and q - oldest <= ttl:
             return values, oldest + ttl + 1
-        kept, until = [], FOREVER
+        results, until = [], FOREVER
         for value, time in zip(values, newest, strict=True):
             if time != NEVER and q - time > ttl:
                 value = EXPIRED
             elif time != NEVER:
                 until = min(until, time + ttl + 1)
-            kept.append(value)
-        return kept, until
+            results.append(value)
+        return results, until
 
-    def _newest(self, datas: list[bytes], offsets: list[int]) -> Sequence[int]:
-        times = [self._times.unpack_from(*at) for at in zip(datas, offsets, strict=True)]
-        known = times[0] if len(times) == 1 else tuple(map(max, *times))
-        return known if self._are_all else [known[place] for place in self._places]
+    def _newest(self, buffers: list[bytes], offsets: list[int]) -> Sequence[int]:
+        times = [self._times.unpack_from(*at) for at in zip(buffers, offsets, strict=True)]
+        newest = times[0] if len(times) == 1 else tuple(map(max, *times))
+        return newest if self._are_all else [newest[index] for index in self._places]

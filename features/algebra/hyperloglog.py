@@ -68,7 +68,7 @@ class HyperLogLog(Algebra):
 
 
 def place_of(value: Any) -> tuple[int, int]:
-    """The register of a value, and its rank: 1 or more, each half as likely as the one before."""
+    """Hashes a value to a register and a rank; rank n ≥ 1 has probability 2⁻ⁿ."""
     out = Writer()
     out.value(named_nan(value))
     number = int.from_bytes(blake2b(out.done(), digest_size=8).digest(), "big")
@@ -77,12 +77,12 @@ def place_of(value: Any) -> tuple[int, int]:
 
 
 def estimates(counts: NDArray[np.int64]) -> NDArray[np.int64]:
-    """The estimates for rows with the number of registers that hold 0, 1, 2 … 53."""
-    held = counts.astype(np.float64)
-    total = REGISTERS * _tau(1.0 - held[:, -1] / REGISTERS)
+    """Estimates a distinct count from each row, a histogram of register ranks 0 to 53."""
+    histograms = counts.astype(np.float64)
+    total = REGISTERS * _tau(1.0 - histograms[:, -1] / REGISTERS)
     for rank in range(_REST, 0, -1):
-        total = 0.5 * (total + held[:, rank])
-    total = total + REGISTERS * _sigma(held[:, 0] / REGISTERS)
+        total = 0.5 * (total + histograms[:, rank])
+    total = total + REGISTERS * _sigma(histograms[:, 0] / REGISTERS)
     return np.floor(_ALPHA * REGISTERS * REGISTERS / total + 0.5).astype(np.int64)
 
 
@@ -126,8 +126,8 @@ def _packed(registers: Registers) -> bytes:
 
 def _checked(partial: bytes) -> bytes:
     if len(partial) != REGISTERS:
-        pairs, odd = divmod(len(partial), _PAIR.itemsize)
-        if odd or pairs > _SPARSE:
+        pairs, remainder = divmod(len(partial), _PAIR.itemsize)
+        if remainder or pairs > _SPARSE:
             raise damaged()
         if (np.frombuffer(partial, dtype=_PAIR)["register"] >= REGISTERS).any():
             raise damaged()

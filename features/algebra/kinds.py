@@ -25,27 +25,27 @@ class Algebra(Protocol):
     """One aggregation over values of one type."""
 
     def empty(self) -> Partial:
-        """The partial without values."""
+        """Returns an empty partial."""
         ...
 
     def add(self, partial: Partial, value: Any, order: Order) -> Partial:
-        """The partial with one more value."""
+        """Returns a new partial that also includes ``value``."""
         ...
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        """The partial for the values of both."""
+        """Returns a new partial that combines ``a`` and ``b``."""
         ...
 
     def finish(self, partial: Partial) -> Any:
-        """The result. ValueStateError means the state ``error``."""
+        """Returns the final value. Raises ValueStateError if its state is ``error``."""
         ...
 
     def write(self, partial: Partial, out: Writer) -> None:
-        """Writes the partial in its only binary form."""
+        """Writes a partial in its canonical binary form."""
         ...
 
     def read(self, data: Reader) -> Partial:
-        """Reads a partial from that form."""
+        """Reads a partial that ``write`` encoded."""
         ...
 
 
@@ -235,12 +235,12 @@ class Ends(Algebra):
         if not a or not b:
             return a or b
         if self._k == 1:
-            one, other = a[0], b[0]
-            if one[0] == other[0]:
-                one, other = event_key(one), event_key(other)
-            return a if (one >= other) == self._newest_first else b
-        together = sorted(a + b, key=event_key, reverse=self._newest_first)
-        return tuple(together[: self._k])
+            left, right = a[0], b[0]
+            if left[0] == right[0]:
+                left, right = event_key(left), event_key(right)
+            return a if (left >= right) == self._newest_first else b
+        events = sorted(a + b, key=event_key, reverse=self._newest_first)
+        return tuple(events[: self._k])
 
     def finish(self, partial: Partial) -> Any:
         """The value, or a list: oldest first for ``first``, newest first for ``last``."""
@@ -300,7 +300,7 @@ def with_special(specials: Specials, value: float) -> Specials:
 
 
 def both_specials(a: Specials, b: Specials) -> Specials:
-    """The counts of both, added up."""
+    """Adds two sets of NaN and infinity counts."""
     if a is NO_SPECIALS or b is NO_SPECIALS:
         return b if a is NO_SPECIALS else a
     return Specials(a.nan + b.nan, a.plus + b.plus, a.minus + b.minus)
@@ -319,15 +319,15 @@ def value_key(value: Any) -> tuple[bool, Any]:
 def event_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
     """Sorts events: event time, available time, sequence (null lowest), value."""
     time, available, sequence, value = event
-    known = (False, 0) if sequence is None else (True, sequence)
-    return time, available, known, value_key(value)
+    sequence_key = (False, 0) if sequence is None else (True, sequence)
+    return time, available, sequence_key, value_key(value)
 
 
 def written_specials(value: Specials) -> tuple[int, ...]:
-    """The counts as integers: 0 if there are none, else 1 and the three counts."""
+    """Encodes NaN and infinity counts: 0 if there are none, otherwise 1 and the three counts."""
     return (0,) if value is NO_SPECIALS or value == NO_SPECIALS else (1, *value)
 
 
 def read_specials(data: Reader, marker: int) -> Specials:
-    """The three counts if the marker before them is not 0."""
+    """Reads the NaN and infinity counts, which are only stored if ``marker`` is not 0."""
     return Specials(*data.wholes(3)) if marker else NO_SPECIALS

@@ -1,7 +1,7 @@
 """Packs lists into bytes that sort like the lists: element by element, shorter lists first.
 
 Null is the lowest element, then NaN. Aggregations store lists in this form, so ties need no special
-code, and an embedding takes eight bytes a number. Equal lists have equal bytes.
+code, and an embedding takes eight bytes per number. Equal lists have equal bytes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NULL, _NAN = 0, 1
 """Both sort below every other float."""
 _WHOLE = np.dtype([("valid", "u1"), ("number", ">u8")])
 _TEXT, _NO_TEXT, _ZERO, _END = b"\2", b"\1", b"\0\xff", b"\0\1"
-"""The first byte of a text and of a null, an escaped zero byte, and the end of an element."""
+"""The first byte of a string and of a null, an escaped zero byte, and the end of an element."""
 
 
 def packed(lists: pa.Array) -> list[bytes | None]:
@@ -32,13 +32,13 @@ def packed(lists: pa.Array) -> list[bytes | None]:
     items = lists.flatten()
     if pa.types.is_string(items.type):
         texts = [_packed_text(text) for text in items.to_pylist()]
-        forms = [b"".join(texts[start:end]) for start, end in pairwise(ends.tolist())]
+        encodings = [b"".join(texts[start:end]) for start, end in pairwise(ends.tolist())]
     else:
         numbers = _packed_floats(items) if pa.types.is_floating(items.type) else _packed_ints(items)
         data, width = numbers.tobytes(), numbers.itemsize
-        forms = [data[start:end] for start, end in pairwise((ends * width).tolist())]
+        encodings = [data[start:end] for start, end in pairwise((ends * width).tolist())]
     valid = lists.is_valid().to_pylist()
-    return [form if known else None for form, known in zip(forms, valid, strict=True)]
+    return [form if is_valid else None for form, is_valid in zip(encodings, valid, strict=True)]
 
 
 def sortable(values: pa.Array) -> pa.Array:
@@ -75,19 +75,19 @@ def _packed_floats(items: pa.Array) -> npt.NDArray[Any]:
 def _unpacked_floats(data: bytes) -> list[Any]:
     form = np.frombuffer(data, ">u8").astype(np.uint64)
     values: list[Any] = np.where(form & _SIGN, form & _REST, ~form).view(np.float64).tolist()
-    for place in np.flatnonzero(form == _NULL).tolist():
-        values[place] = None
+    for index in np.flatnonzero(form == _NULL).tolist():
+        values[index] = None
     return values
 
 
 def _packed_ints(items: pa.Array) -> npt.NDArray[Any]:
     """Packs integers, times and booleans; a leading byte distinguishes null from numbers."""
-    forms = np.zeros(len(items), dtype=_WHOLE)
-    known = items.is_valid().to_numpy(zero_copy_only=False)
+    encodings = np.zeros(len(items), dtype=_WHOLE)
+    is_valid = items.is_valid().to_numpy(zero_copy_only=False)
     numbers = items.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
-    forms["valid"] = known
-    forms["number"] = np.where(known, numbers.view(np.uint64) ^ _SIGN, 0)
-    return forms
+    encodings["valid"] = is_valid
+    encodings["number"] = np.where(is_valid, numbers.view(np.uint64) ^ _SIGN, 0)
+    return encodings
 
 
 def _unpacked_ints(data: bytes) -> list[Any]:

@@ -9,7 +9,7 @@ and nothing has to be subtracted when a hop leaves the window. The partials of a
 side by side, so one bisection finds them all.
 
 The cell of a head is rewritten often, while events are added to the latest hop. It therefore stores
-that hop separately: the other suffixes leave it out, and a read merges the two. All but the latest
+that hop separately: the other suffixes exclude it, and a read merges the two. All but the latest
 hop can then be packed once.
 """
 
@@ -40,7 +40,7 @@ _EARLIEST = struct.Struct("<Iq")
 """The number of hops, and the first of them."""
 Waiting = list[tuple[Order, tuple[Any, ...]]]
 Tiles = Sequence[dict[int, Partial]]
-"""By aggregation of the view, and hop (µs)."""
+"""Partials, indexed by aggregation and then by hop start (µs)."""
 
 
 class EntityState:
@@ -68,16 +68,16 @@ class EntityState:
             self.waiting.append((row.order, row.values))
 
     def merge(self, number: int, hop: int, tile: Partial) -> None:
-        """Merges a tile into the one that an aggregation (by number) has for a hop (µs)."""
+        """Merges a tile into the tile of aggregation ``number`` for a hop (µs)."""
         tiles, slot = self.tiles[number], self._slots[number]
         self._change(number, hop)
-        held = tiles.get(hop)
-        if held is None:
+        existing = tiles.get(hop)
+        if existing is None:
             tiles[hop] = tile
         elif slot.hop is None:
-            tiles[hop] = slot.algebra.merge(held[0], tile[0]), max(held[1], tile[1])
+            tiles[hop] = slot.algebra.merge(existing[0], tile[0]), max(existing[1], tile[1])
         else:
-            tiles[hop] = slot.algebra.merge(held, tile)
+            tiles[hop] = slot.algebra.merge(existing, tile)
 
     def settle(self, settled: int) -> None:
         """Moves waiting events that have happened to tiles, and drops tiles outside all windows.
@@ -94,14 +94,14 @@ class EntityState:
         for number, tiles in enumerate(self.tiles):
             slot = self._slots[number]
             if tiles and slot.window is not None and slot.hop is not None:
-                place = slot.window, slot.hop
-                start = starts.get(place)
+                window_and_hop = slot.window, slot.hop
+                start = starts.get(window_and_hop)
                 if start is None:
-                    start = starts[place] = window_start(settled, *place)
-                gone = [hop for hop in tiles if hop < start]
-                for hop in gone:
+                    start = starts[window_and_hop] = window_start(settled, *window_and_hop)
+                expired_hops = [hop for hop in tiles if hop < start]
+                for hop in expired_hops:
                     del tiles[hop]
-                if gone:  # perhaps even the latest: an event can arrive after its window
+                if expired_hops:  # perhaps even the latest: an event can arrive after its window
                     self._closed.pop(self._slots.places[number][0], None)
 
     def _settle(self, order: Order, values: tuple[Any, ...]) -> None:
@@ -120,11 +120,11 @@ class EntityState:
                 del self._closed[group]
 
     def pack(self) -> bytes:
-        """The cell of a tail."""
+        """Packs the state as a tail cell."""
         return self._cell(FORMAT, [_pack_group(g, self.tiles) for g in self._slots.groups])
 
     def pack_head(self) -> bytes:
-        """The cell of a head: the same values, in a form that is cheap to rewrite."""
+        """Packs the state as a head cell, whose format is cheap to rewrite."""
         return self._cell(HEAD_FORMAT, [self._open(n) for n in range(len(self._slots.groups))])
 
     def _cell(self, kind: int, blocks: list[bytes]) -> bytes:
@@ -151,17 +151,17 @@ class EntityState:
         return closed
 
     def dump(self) -> bytes:
-        """The whole state, for a checkpoint."""
+        """Serializes the full state for a checkpoint."""
         out = Writer()
         out.time(self.newest)
         for index, (slot, tiles) in enumerate(zip(self._slots, self.tiles, strict=True)):
             out.whole(len(tiles))
             latest: int | None = 0
             if slot.hop is not None:
-                number, place = self._slots.places[index]
+                number, member_index = self._slots.places[index]
                 closed = self._closed_of(number)
                 latest = closed.latest
-                out.written(closed.dumped[place])
+                out.written(closed.dumped[member_index])
             if latest is not None and latest in tiles:
                 out.whole(latest)
                 _write_tile(slot, tiles[latest], out)
@@ -189,12 +189,14 @@ def add_to_tiles(
     Without a window there is a single tile: (partial, the newest event time in it).
     """
     if slot.hop is None:
-        held, newest = tiles.get(0) or (slot.algebra.empty(), NEVER)
-        tiles[0] = (slot.algebra.add(held, value, order), newest_of(newest, value, order))
+        existing, newest = tiles.get(0) or (slot.algebra.empty(), NEVER)
+        tiles[0] = (slot.algebra.add(existing, value, order), newest_of(newest, value, order))
         return
     hop = floor_to(order[0], slot.hop)
-    held = tiles.get(hop)
-    tiles[hop] = slot.algebra.add(slot.algebra.empty() if held is None else held, value, order)
+    existing = tiles.get(hop)
+    tiles[hop] = slot.algebra.add(
+        slot.algebra.empty() if existing is None else existing, value, order
+    )
 
 
 def newest_of(newest: int, value: Any, order: Order) -> int:
@@ -211,13 +213,15 @@ class OpenCell:
 
     def __init__(self, slots: Slots, data: bytes) -> None:
         try:
-            known, count, *blocks = slots.header.unpack_from(data)
+            cell_format, count, *blocks = slots.header.unpack_from(data)
         except struct.error:
             raise DamagedData("a stored cell is truncated", _AGAIN) from None
-        if count != len(blocks) or (known != HEAD_FORMAT and known != FORMAT):
-            raise DamagedData("a stored cell is of another view or an unknown format", _AGAIN)
+        if count != len(blocks) or (cell_format != HEAD_FORMAT and cell_format != FORMAT):
+            raise DamagedData(
+                "a stored cell belongs to another view or has an unknown format", _AGAIN
+            )
         self.slots = slots
-        self._is_head = known == HEAD_FORMAT
+        self._is_head = cell_format == HEAD_FORMAT
         self._data = data
         self._blocks = blocks
         self._decoded: dict[Any, Any] = {}
@@ -237,50 +241,52 @@ class OpenCell:
 
     def since(self, number: int, start: int) -> list[Partial] | None:
         """The partials of a group over all hops from ``start`` (µs) on; None if there are none."""
-        hops, places = self._decoded.get(number) or self._read_hops(number)
-        place = bisect_left(hops, start)
-        if place == len(hops):
+        hops, offset_table = self._decoded.get(number) or self._read_hops(number)
+        index = bisect_left(hops, start)
+        if index == len(hops):
             return None
-        key = (number, place)
+        key = (number, index)
         parts: list[Partial] | None = self._decoded.get(key)
         if parts is None:
-            (offset,) = _PLACE.unpack_from(self._data, places + _PLACE_BYTES * place)
-            source = Reader(self._data, places + _PLACE_BYTES * len(hops) + offset)
+            (offset,) = _PLACE.unpack_from(self._data, offset_table + _PLACE_BYTES * index)
+            source = Reader(self._data, offset_table + _PLACE_BYTES * len(hops) + offset)
             algebras = self.slots.groups[number].algebras
             parts = [algebra.read(source) for algebra in algebras]
-            if self._is_head and place + 1 < len(hops):
+            if self._is_head and index + 1 < len(hops):
                 latest = self.since(number, hops[-1]) or ()
                 parts = [a.merge(x, y) for a, x, y in zip(algebras, parts, latest, strict=True)]
             self._decoded[key] = parts
         return parts
 
-    def place_since(self, number: int, start: int, datas: list[bytes], offsets: list[int]) -> None:
+    def place_since(
+        self, number: int, start: int, buffers: list[bytes], offsets: list[int]
+    ) -> None:
         """Appends the bytes and offsets of the partials that ``since`` would merge, if any."""
         data, at = self._data, self._blocks[number]
         if at + _PLACE_BYTES == self._blocks[number + 1]:
             return
         count, earliest = _EARLIEST.unpack_from(data, at)
-        places = at + _PLACE_BYTES + _HOP_BYTES * count
-        partials = places + _PLACE_BYTES * count
-        place = 0
+        offset_table = at + _PLACE_BYTES + _HOP_BYTES * count
+        partials = offset_table + _PLACE_BYTES * count
+        index = 0
         if earliest < start:
-            place = bisect_left(_hops(data[at + _PLACE_BYTES : places]), start)
-            if place == count:
+            index = bisect_left(_hops(data[at + _PLACE_BYTES : offset_table]), start)
+            if index == count:
                 return
-        datas.append(data)
-        offsets.append(partials + _PLACE.unpack_from(data, places + _PLACE_BYTES * place)[0])
-        if self._is_head and place + 1 < count:
-            datas.append(data)
+        buffers.append(data)
+        offsets.append(partials + _PLACE.unpack_from(data, offset_table + _PLACE_BYTES * index)[0])
+        if self._is_head and index + 1 < count:
+            buffers.append(data)
             offsets.append(partials + _PLACE.unpack_from(data, partials - _PLACE_BYTES)[0])
 
-    def place_whole(self, number: int, datas: list[bytes], offsets: list[int]) -> None:
+    def place_whole(self, number: int, buffers: list[bytes], offsets: list[int]) -> None:
         """Appends the bytes and offset of a group without a window, unless it is empty.
 
-        The newest event times come first there.
+        The group's data starts with the newest event times.
         """
         start = self._blocks[number]
         if start != self._blocks[number + 1]:
-            datas.append(self._data)
+            buffers.append(self._data)
             offsets.append(start)
 
     def _read_whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
@@ -295,10 +301,10 @@ class OpenCell:
         """The hops of a group (µs), and where the offsets of their partials are stored."""
         at, data = self._blocks[number], self._data
         count = int.from_bytes(data[at : at + 4], "little")
-        places = at + 4 + _HOP_BYTES * count
-        if places + _PLACE_BYTES * count > len(data):
+        offset_table = at + 4 + _HOP_BYTES * count
+        if offset_table + _PLACE_BYTES * count > len(data):
             raise DamagedData("a stored cell is truncated", _AGAIN)
-        hops = self._decoded[number] = _hops(data[at + 4 : places]), places
+        hops = self._decoded[number] = _hops(data[at + 4 : offset_table]), offset_table
         return hops
 
 
@@ -317,11 +323,11 @@ def _pack_group(group: Group, tiles: Sequence[dict[int, Partial]]) -> bytes:
 
 def _pack_whole(group: Group, tiles: Sequence[dict[int, Partial]]) -> bytes:
     out = Writer()
-    held = [tiles[index].get(0) for index in group.members]
-    if any(held):
-        for tile in held:
+    member_tiles = [tiles[index].get(0) for index in group.members]
+    if any(member_tiles):
+        for tile in member_tiles:
             out.time(NEVER if tile is None else tile[1])
-        for algebra, tile in zip(group.algebras, held, strict=True):
+        for algebra, tile in zip(group.algebras, member_tiles, strict=True):
             algebra.write(algebra.empty() if tile is None else tile[0], out)
     return out.done()
 
@@ -334,9 +340,9 @@ def _pack_waiting(waiting: Waiting) -> bytes:
 
 def _write_tile(slot: CompiledAggregation, tile: Partial, out: Writer) -> None:
     if slot.hop is None:
-        held, newest = tile
+        partial, newest = tile
         out.time(newest)
-        slot.algebra.write(held, out)
+        slot.algebra.write(partial, out)
     else:
         slot.algebra.write(tile, out)
 
@@ -370,8 +376,8 @@ def _read_value(source: Reader) -> Any:
         return None
     if value == "!":
         return FAILED
-    (held,) = value
-    return tuple(held) if isinstance(held, list) else held
+    (inner,) = value
+    return tuple(inner) if isinstance(inner, list) else inner
 
 
 _NONE_WAITING = _pack_waiting([])
@@ -410,7 +416,7 @@ def hops_of(group: Group, tiles: Tiles) -> list[int]:
 
 
 def suffixes(group: Group, tiles: Tiles, hops: Sequence[int]) -> list[bytes]:
-    """For each of these hops, the members' partials merged with those of all later ones given."""
+    """Returns the group's packed partials for each hop, merged with those of all later ``hops``."""
     if not hops:
         return []
     columns = [
@@ -426,26 +432,26 @@ def pack_hops(hops: Sequence[int], parts: Sequence[bytes]) -> bytes:
     The last part may be added later. Consecutive equal parts are stored once, because a last value
     belongs to many hops.
     """
-    count, places, kept, end = len(hops), [], [], 0
+    count, offsets, unique_parts, end = len(hops), [], [], 0
     for part, following in zip_longest(parts, parts[1:]):
-        places.append(end)
+        offsets.append(end)
         if part != following:
-            kept.append(part)
+            unique_parts.append(part)
             end += len(part)
-    places += [end] * (count - len(places))
-    return struct.pack(f"<I{count}q{count}I", count, *hops, *places) + b"".join(kept)
+    offsets += [end] * (count - len(offsets))
+    return struct.pack(f"<I{count}q{count}I", count, *hops, *offsets) + b"".join(unique_parts)
 
 
 def _suffixes(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) -> list[bytes]:
     merge, write = algebra.merge, algebra.write
-    held, packed, suffixes = algebra.empty(), b"", []
+    partial, packed, suffixes = algebra.empty(), b"", []
     for hop in reversed(hops):
         tile = tiles.get(hop)
-        merged = held if tile is None else merge(tile, held)
-        if merged is not held or not packed:
+        merged = partial if tile is None else merge(tile, partial)
+        if merged is not partial or not packed:
             out = Writer()
             write(merged, out)
-            held, packed = merged, out.done()
+            partial, packed = merged, out.done()
         suffixes.append(packed)
     return suffixes[::-1]
 

@@ -32,7 +32,7 @@ def aggregate(
     q: int,
     ttl: int | None,
 ) -> list[Value]:
-    """The values of aggregations, given with their numbers, as of ``q`` (µs).
+    """Computes the values of (index, aggregation) pairs as of ``q`` (µs).
 
     ``cells`` are a tail and its heads. Without any, the entity has never been seen, and the state
     is ``absent``. ``ttl`` is in µs.
@@ -45,18 +45,18 @@ def aggregate(
 def _value(
     index: int, slot: CompiledAggregation, cells: Sequence[OpenCell], q: int, ttl: int | None
 ) -> Value:
-    number, place = cells[0].slots.places[index]
+    group_index, member_index = cells[0].slots.places[index]
     algebra, merged, newest = slot.algebra, slot.algebra.empty(), NEVER
     start = NEVER if slot.window is None else window_start(q, slot.window, slot.hop or 1)
     for cell in cells:
         if slot.window is None:
-            whole = cell.whole(number)
-            partials = None if whole is None else whole[0]
-            newest = newest if whole is None else max(newest, whole[1][place])
+            unwindowed = cell.whole(group_index)
+            partials = None if unwindowed is None else unwindowed[0]
+            newest = newest if unwindowed is None else max(newest, unwindowed[1][member_index])
         else:
-            partials = cell.since(number, start)
+            partials = cell.since(group_index, start)
         if partials is not None:
-            merged = algebra.merge(merged, partials[place])
+            merged = algebra.merge(merged, partials[member_index])
     for cell in cells:
         for order, values in cell.waiting:
             if start <= order[0] < q and values[index] is not None:

@@ -34,7 +34,7 @@ class Row:
 
 
 class ViewAlgebra:
-    """The aggregations of a view with their algebras; reads events for them."""
+    """Compiles a view's aggregations and extracts their inputs from events."""
 
     def __init__(
         self, view: FeatureView, aggregations: Mapping[str, Aggregation] | None = None
@@ -51,12 +51,12 @@ class ViewAlgebra:
         self.is_joined = not view.source.joined.keys().isdisjoint(self.columns)
 
     def take(self, events: pa.Table) -> list[Taken]:
-        """What each aggregation takes from well-formed events, by slot."""
+        """Returns each aggregation's input from well-formed events, in slot order."""
         columns = typed_columns(events, self.source, self.columns)
         return [slot.take(columns, events.num_rows) for slot in self.slots]
 
     def rows(self, events: pa.Table) -> Iterator[Row]:
-        """Well-formed events with a key, one by one, in their order."""
+        """Yields a row for each event with a non-null key. The events must be well-formed."""
         columns = typed_columns(events, self.source, self.columns)
         parts = [
             plain_values(slot.take(columns, events.num_rows), slot.dtype) for slot in self.slots
@@ -87,12 +87,12 @@ def orders(columns: Mapping[str, pa.Array], source: Source) -> Iterator[Order]:
 
 def micros(column: pa.Array | pa.ChunkedArray) -> Times:
     """A time column without nulls as int64 µs."""
-    whole = as_dtype(column, "time").cast(pa.int64())
-    return np.asarray(whole.to_numpy(zero_copy_only=False))
+    integers = as_dtype(column, "time").cast(pa.int64())
+    return np.asarray(integers.to_numpy(zero_copy_only=False))
 
 
 def counting(events: pa.Table, source: Source) -> pa.Table:
-    """The events that count: those that are well-formed and not late, once for each id.
+    """Returns the events that are well-formed and not late, deduplicated by id.
 
     Of events with the same id, the one with the lowest (available_at, event_time) counts. Ties are
     broken by their values, column by column in order of names. Null ids are not compared.
@@ -129,7 +129,7 @@ def late(events: pa.Table, source: Source) -> Mask:
 
 
 def repeated_ids(events: pa.Table, source: Source) -> Mask | None:
-    """Which well-formed events do not count because another has the same id; None if none."""
+    """Returns a mask of the duplicate events to drop, or None if all ids are unique."""
     if source.event_id is None or not events.num_rows:
         return None
     codes = id_codes(event_ids(events, source))
@@ -143,7 +143,7 @@ def repeated_ids(events: pa.Table, source: Source) -> Mask | None:
 
 
 def _by_id(events: pa.Table, source: Source, codes: Times) -> Times:
-    """The rows by id; within an id, the one that counts comes first."""
+    """Returns row indexes sorted by id, with the winning duplicate first."""
     keys = (micros(events.column(source.event_time)), micros(events.column(source.available_at)))
     order = np.lexsort((*keys, codes))
     same = codes[order][1:] >= 0
@@ -155,37 +155,39 @@ def _by_id(events: pa.Table, source: Source, codes: Times) -> Times:
 
 
 def _order_by_content(order: Times, same: Mask, events: pa.Table, source: Source) -> None:
-    """Orders, in place, the runs in which ``same`` ties each row to the one before."""
-    member = np.zeros(len(order), dtype=bool)
-    member[1:] = same
-    member[:-1] |= same
-    places = np.flatnonzero(member)
-    known = set(events.column_names)
-    names = [name for name in source.deciding_columns(known) if name in known]
-    some = events.select(names).take(pa.array(order[places]))
-    columns = {n: sortable(column) for n, column in typed_columns(some, source, names).items()}
-    run = np.cumsum(np.concatenate([[True], ~same]))[places]
+    """Breaks ties in ``order`` by content, in place. ``same`` marks adjacent rows that tie."""
+    is_tied = np.zeros(len(order), dtype=bool)
+    is_tied[1:] = same
+    is_tied[:-1] |= same
+    indexes = np.flatnonzero(is_tied)
+    column_names = set(events.column_names)
+    names = [name for name in source.deciding_columns(column_names) if name in column_names]
+    tied_events = events.select(names).take(pa.array(order[indexes]))
+    columns = {
+        n: sortable(column) for n, column in typed_columns(tied_events, source, names).items()
+    }
+    run = np.cumsum(np.concatenate([[True], ~same]))[indexes]
     content = pa.table({"": run, **columns})
     by_content = pc.sort_indices(content, [(name, "ascending") for name in content.column_names])
-    order[places] = order[places][by_content.to_numpy()]
+    order[indexes] = order[indexes][by_content.to_numpy()]
 
 
 def event_ids(events: pa.Table, source: Source) -> pa.Array:
     """The id of every event; null if any of its columns is null.
 
-    Several columns are joined into one text of lengths and values, which is unambiguous.
+    Several columns are joined into one string of lengths and values, which is unambiguous.
     """
     return joined_ids([*typed_columns(events, source, source.id_columns).values()])
 
 
 def joined_ids(columns: Sequence[pa.Array]) -> pa.Array:
-    """One value for each row that identifies its values in these columns; null if one is null."""
+    """Combines columns into one id per row; the id is null if any column is null."""
     if len(columns) == 1:
         return columns[0]
     parts = []
     for column in columns:
-        whole = column.cast(pa.int64()) if pa.types.is_timestamp(column.type) else column
-        text = whole.cast(pa.string())
+        values = column.cast(pa.int64()) if pa.types.is_timestamp(column.type) else column
+        text = values.cast(pa.string())
         parts += [pc.binary_length(text).cast(pa.string()), text]
     return pc.binary_join_element_wise(*parts, ":")
 

@@ -1,4 +1,4 @@
-"""Reads what served values depend on from the events of a source, without loading all of them."""
+"""Loads only the source events that served values depend on."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.online.served import Position
 
 Pieces: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
-"""Returns some columns of all events, in pieces that fit into memory; at least one."""
+"""Returns the given columns of all events, in one or more chunks that fit in memory."""
 NEVER = 1 << 62
 
 
 def events_behind(views: Sequence[ViewPlan], keys: Sequence[pa.Table], pieces: Pieces) -> pa.Table:
-    """The events of some entities with their places in the log, and all that share their ids.
+    """Returns the given entities' events with their log offsets, and all events with the same ids.
 
-    ``views`` are those of one source, and ``keys`` has the requested entities of each. Of events
-    with the same id only the first one counts, whatever its entity.
+    All ``views`` share one source, and ``keys`` lists each view's entities. Duplicates are included
+    because only the first event with an id counts, even if it belongs to another entity.
     """
     source = views[0].view.source
     filters = [_entity_filter(view, table) for view, table in zip(views, keys, strict=True)]
@@ -62,20 +62,20 @@ def _entity_filter(view: ViewPlan, keys: pa.Table) -> Callable[[pa.Table], Mask]
 
 
 class Gap:
-    """How long before each request the first event that its position lacks was available."""
+    """Measures, per request, the age of the oldest event missing from the served position."""
 
     def __init__(self, positions: Sequence[Position]) -> None:
-        partitions = max((len(one.offsets) for one in positions), default=0)
-        self._cuts = np.array([one.cut for one in positions], dtype=np.int64)
+        partitions = max((len(position.offsets) for position in positions), default=0)
+        self._cuts = np.array([position.cut for position in positions], dtype=np.int64)
         self._offsets = [
-            np.array([offset_of(one, partition) for one in positions], dtype=np.int64)
+            np.array([offset_of(position, partition) for position in positions], dtype=np.int64)
             for partition in range(partitions)
         ]
         self._first_missing = [np.full(len(positions), NEVER) for _ in range(partitions)]
         self._available = [np.full(len(positions), NEVER) for _ in range(partitions)]
 
     def look(self, events: pa.Table, source: Source) -> None:
-        """Takes some events into account; the rest may come in any order."""
+        """Updates the gaps from a chunk of events. Chunks may arrive in any order."""
         partitions = numbers_of(events.column(PARTITION).combine_chunks())
         streamed = events.column(OFFSET).is_valid().to_numpy()
         for partition, position in enumerate(self._offsets):
@@ -83,26 +83,26 @@ class Gap:
             offsets = numbers_of(log.column(OFFSET).combine_chunks())
             available = micros(log.column(source.available_at))
             # Events from before the cut are in the tail. Along the log, times never decrease.
-            place = np.maximum(
+            indexes = np.maximum(
                 np.searchsorted(offsets, position), np.searchsorted(available, self._cuts)
             )
-            missing = np.append(offsets, NEVER)[place]
+            missing = np.append(offsets, NEVER)[indexes]
             is_earlier = missing < self._first_missing[partition]
             self._first_missing[partition][is_earlier] = missing[is_earlier]
-            times = np.append(available, NEVER)[place]
+            times = np.append(available, NEVER)[indexes]
             self._available[partition][is_earlier] = times[is_earlier]
 
     def before(self, at: Ints) -> Ints:
-        """The µs before the requests, 0 if a position lacks no event that was available."""
+        """Returns the gap (µs) at each request time, or 0 if no available event was missing."""
         available = np.min([*self._available, np.full(len(at), NEVER)], axis=0)
         return np.asarray(np.maximum(0, at - available))
 
     @property
     def is_streamed(self) -> bool:
-        """Whether any position is one in a stream."""
+        """Whether any position has stream offsets."""
         return bool(self._offsets)
 
 
 def offset_of(position: Position, partition: int) -> int:
-    """How far a position is in a partition."""
+    """Returns a position's offset in a partition, or 0 if it has none."""
     return position.offsets[partition] if partition < len(position.offsets) else 0

@@ -1,4 +1,4 @@
-"""A replica's own cache of decoded cells: partial aggregates, not values, so windows still move."""
+"""A per-replica cache of decoded cells. It holds partial aggregates, so windows still slide."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _NO_VERSION = (0, NEVER)
 
 @dataclass(frozen=True, slots=True)
 class Memo:
-    """Finished values, which are valid from ``begins`` until before ``ends`` (µs).
+    """Computed values that are valid in the interval [``begins``, ``ends``), in µs.
 
     ``parts`` has the values by window, for windows that start at the hops ``starts``. Its last item
     has the values without a window, which are valid from ``since`` until before ``until``.
@@ -39,7 +39,7 @@ class Memo:
 
 @dataclass(slots=True)
 class Entry:
-    """One entity of one view as it was read: its cells, their position, and when (µs).
+    """An entity's decoded cells in one view, with their position and fetch time (µs).
 
     ``floor``: query times must be later than this (µs), because the cells have events up to it.
     ``through``: everything available before it is in the cells (µs). ``origin`` is the shared cache
@@ -69,24 +69,24 @@ class Entry:
 
 
 class CellCache:
-    """Keeps entries by view and key for ``life`` µs less some jitter, absent ones for a tenth.
+    """Caches entries by view and key, with a jittered TTL (a tenth of it for absent entities).
 
-    No entry is kept for longer than its origin allows, so that the lifetimes of several caches do
-    not add up. At most ``capacity`` entries are kept; the oldest is removed first. Expired entries
-    stay for the case that the store does not answer. If a view has a new version, entries of the
-    old one are fresh only for query times before the new version's cut.
+    An entry never outlives its origin, so the TTLs of stacked caches do not add up. Beyond
+    ``capacity``, the oldest entry is evicted. Expired entries are retained as a fallback for store
+    outages. Once a view has a new version, entries from the old version are fresh only for query
+    times before the new version's cut.
     """
 
-    def __init__(self, life: int, capacity: int = 50_000) -> None:
-        self.is_used = life > 0
-        self._life = life
+    def __init__(self, ttl_us: int, capacity: int = 50_000) -> None:
+        self.is_used = ttl_us > 0
+        self._life = ttl_us
         self._capacity = capacity
         self._entries: dict[CacheKey, Entry] = {}
         self._current: dict[int, tuple[int, int]] = {}
         self._lock = threading.Lock()
 
     def fresh(self, key: CacheKey, now: int, q: int) -> Entry | None:
-        """The entry, if it has not expired and can answer for the query time ``q``."""
+        """Returns the entry if it has not expired and is valid for the query time ``q``."""
         entry = self._entries.get(key)
         if entry is None or not entry.fetched <= now < entry.expires or q <= entry.floor:
             return None
@@ -102,15 +102,15 @@ class CellCache:
         self._current[view] = version.number, version.cut
 
     def put(self, key: CacheKey, entry: Entry, stale_from: int = FOREVER) -> None:
-        """Keeps an entry of a view whose version was recorded.
+        """Caches an entry. The view's current version must already be recorded.
 
         It expires at ``stale_from`` (µs), when it becomes too old for the service, unless it was
         already that old when the store returned it.
         """
         if not self.is_used:
             return
-        life = life_of(self._life, key[1], is_known=bool(entry.cells))
-        entry.expires = entry.fetched + life
+        ttl_us = life_of(self._life, key[1], is_known=bool(entry.cells))
+        entry.expires = entry.fetched + ttl_us
         if entry.origin is not None:
             entry.expires = min(entry.expires, entry.origin.until)
         if entry.since < stale_from:
@@ -122,12 +122,12 @@ class CellCache:
             self._entries[key] = entry
 
 
-def life_of(life: int, key: bytes, *, is_known: bool, spread: int = 10) -> int:
-    """How long an entity's cells are kept: ``life`` less up to 1 / ``spread`` of it.
+def life_of(ttl_us: int, key: bytes, *, is_known: bool, spread: int = 10) -> int:
+    """Returns the TTL for an entity's cells: ``ttl_us``, reduced by up to 1 / ``spread``.
 
     The jitter depends on the key: entities that were read together expire at different times, but
     all cells of one entity expire together. Absent entities are kept for a tenth as long, because
     they can appear at any time.
     """
-    life = life if is_known else life // _NEGATIVE_SHARE
-    return life - life * (crc32(key) % _JITTER) // (spread * _JITTER)
+    ttl_us = ttl_us if is_known else ttl_us // _NEGATIVE_SHARE
+    return ttl_us - ttl_us * (crc32(key) % _JITTER) // (spread * _JITTER)

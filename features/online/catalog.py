@@ -1,4 +1,4 @@
-"""What an online store records about a view: its versions, and the pieces that they consist of.
+"""An online store's metadata for a view: its versions and their pieces.
 
 A piece is a whole tail or one partition's head. It is a file in an embedded store, and a named set
 of cells on a server. Names are never reused.
@@ -50,14 +50,14 @@ def entry_of(entries: Entries, version: Version) -> Entry:
 
 
 def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
-    """The versions with a new tail, without leftovers of a failed attempt at the same number."""
-    whole = dataclasses.replace(entry_of(entries, version), tail=tail)
-    kept = (
+    """Returns the entries with a new tail, dropping failed attempts at the same version number."""
+    entry = dataclasses.replace(entry_of(entries, version), tail=tail)
+    remaining = (
         e
         for e in entries
         if e.published or e.version == version or e.version.number != version.number
     )
-    return _put(tuple(kept), whole)
+    return _put(tuple(remaining), entry)
 
 
 def with_head(entries: Entries, version: Version, partition: int, name: str) -> Entries:
@@ -68,7 +68,7 @@ def with_head(entries: Entries, version: Version, partition: int, name: str) -> 
 
 
 def promoted(entries: Entries, version: Version) -> Entries:
-    """The versions with this one as the current one, without older ones that never had a tail.
+    """Returns the entries with ``version`` as current, dropping older versions without a tail.
 
     Raises NotFound if it has no tail.
     """
@@ -83,10 +83,10 @@ def promoted(entries: Entries, version: Version) -> Entries:
 
 
 def dropped(entries: Entries, version: Version) -> Entries:
-    """The versions without this one. Raises Conflict for the current one."""
+    """Returns the entries without ``version``. Raises Conflict if it is the current version."""
     if published(entries)[:1] == (version,):
         raise Conflict(
-            f"version {version.number} of {version.view} is the current one",
+            f"version {version.number} of {version.view} is the current version",
             "Publish another version before you drop it.",
         )
     return tuple(entry for entry in entries if entry.version != version)
@@ -139,7 +139,7 @@ def _put(entries: Entries, entry: Entry) -> Entries:
 
 
 def version_at(published: Sequence[Version], at: int) -> Version | None:
-    """The version that answers for a query time (UTC µs): the current or the previous one."""
+    """Selects the current or the previous version for a query time (UTC µs)."""
     if len(published) > 1 and published[1].cut <= at < published[0].cut:
         return published[1]
     return published[0] if published else None
@@ -150,5 +150,5 @@ def check_partition(version: Version, partition: int) -> None:
     if not 0 <= partition < version.partitions:
         raise BadInput(
             f"version {version.number} of {version.view} has no partition {partition}",
-            f"Use one of its {version.partitions} partitions, counted from 0.",
+            f"Use one of its {version.partitions} partitions, numbered from 0.",
         )

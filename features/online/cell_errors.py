@@ -41,6 +41,6 @@ class CellErrors:
             yield cell
 
     def remarks(self) -> list[str]:
-        """Remarks on the errors that were counted, with their causes."""
+        """Returns messages that summarize the errors and their causes."""
         total = f"{self._entities:,} {'entity' if self._entities == 1 else 'entities'}"
         return error_remarks(self._causes, self._errors, total)

@@ -71,7 +71,7 @@ class Comparison:
         return self.rows - self.both_null - self.served_null - self.recomputed_null
 
     def with_more(self, other: Comparison) -> Comparison:
-        """This comparison combined with one of other rows of the same column."""
+        """Combines two comparisons of the same column over different rows."""
         smape = self.smape * self.pairs + other.smape * other.pairs
         counts = ("rows", "both_null", "served_null", "recomputed_null", "different")
         return Comparison(
@@ -83,7 +83,7 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class ConsistencyReport:
-    """Both comparisons, and how far positions were behind the requests.
+    """Comparisons at the served position and at request time, with the freshness gaps.
 
     ``gaps`` has, for each row and role, the µs between the request and the first event that was
     available before it but is not in its position; 0 if there is none.
@@ -120,10 +120,10 @@ def check_consistency(
     logged: Logged,
     rejoin: Rejoin = _as_they_are,
 ) -> ConsistencyReport:
-    """Compares served rows with both recomputations.
+    """Compares served rows with values recomputed at their positions and at request time.
 
     ``sources`` are whole tables by the source's name, with the hidden position columns. They must
-    contain every event that a position names.
+    contain every event that a position includes.
     """
 
     def pieces(table: pa.Table) -> Pieces:
@@ -138,15 +138,15 @@ def check_in_pieces(
     logged: Logged,
     rejoin: Rejoin = _as_they_are,
 ) -> ConsistencyReport:
-    """The same for tables of any size. Only the events of the rows' entities are loaded."""
+    """Checks consistency against sources of any size, loading only the served entities' events."""
     events, gaps = dict[str, pa.Table](), []
     for name, pieces in sources.items():
         views = [view for view in plan.views if view.view.source.name == name]
         keys = [key_table(view, logged.spine, AT, 0) for view in views]
         events[name] = events_behind(views, keys, pieces)
         gaps += _gaps(views, pieces, logged)
-    of_roles = {view.role: events[view.view.source.name] for view in plan.views}
-    at_position = recomputed(plan, of_roles, logged, rejoin)
+    events_by_role = {view.role: events[view.view.source.name] for view in plan.views}
+    at_position = recomputed(plan, events_by_role, logged, rejoin)
     visible = {name: table.drop_columns(_PLACE) for name, table in events.items()}
     at_time = join_in_memory(plan, visible, logged.spine, AT)
     return ConsistencyReport(
@@ -160,7 +160,7 @@ def check_in_pieces(
 
 
 def _gaps(views: Sequence[ViewPlan], pieces: Pieces, logged: Logged) -> list[Ints]:
-    """How far the positions of each view were behind the requests."""
+    """Returns each view's freshness gap (µs) per request."""
     gaps, source = [Gap(logged.positions[view.role]) for view in views], views[0].view.source
     if any(gap.is_streamed for gap in gaps):
         for events in pieces([source.available_at, *_PLACE]):
@@ -175,9 +175,9 @@ def recomputed(
     logged: Logged,
     rejoin: Rejoin = _as_they_are,
 ) -> pa.Table:
-    """The outputs of all rows, from exactly the events that their positions name.
+    """The outputs of all rows, from exactly the events that their positions include.
 
-    ``events`` has those of each role; the events of the rows' own entities are enough.
+    ``events`` is keyed by role and only needs to cover the entities in the rows.
     """
     stored = {}
     for view in plan.views:
@@ -188,13 +188,15 @@ def recomputed(
 
 
 def together(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
-    """Several reports as one; the counts of a column that is in more than one are added."""
+    """Merges reports, adding up the counts for each column."""
     at_position: dict[str, Comparison] = {}
     at_time: dict[str, Comparison] = {}
     for report in reports:
         for sums, new in ((at_position, report.at_position), (at_time, report.at_time)):
-            for one in new:
-                sums[one.column] = sums[one.column].with_more(one) if one.column in sums else one
+            for item in new:
+                sums[item.column] = (
+                    sums[item.column].with_more(item) if item.column in sums else item
+                )
     return ConsistencyReport(
         rows=sum(report.rows for report in reports),
         at_position=tuple(at_position.values()),
@@ -210,7 +212,7 @@ def at_positions(
     positions: Sequence[Position],
     rejoin: Rejoin = _as_they_are,
 ) -> AsOf:
-    """A view's features for every row, from exactly the events that its position names."""
+    """A view's features for every row, from exactly the events that its position includes."""
     keys = key_table(view, spine, AT, 0)
     events = events.filter(well_formed(events, view.view.source))
     events = events.filter(pa.array(~late(events, view.view.source)))
@@ -218,30 +220,30 @@ def at_positions(
     errors: dict[str, list[Mask]] = {name: [] for name in view.features}
     order: list[Ints] = []
     for cut, rows in _by_cut(positions):
-        chosen = rejoin(view.view.source, events_of_cut(events, view.view.source, cut), cut)
+        version_events = rejoin(view.view.source, events_of_cut(events, view.view.source, cut), cut)
         for part in _rounds(keys, view, rows, positions):
-            since = _known_from(chosen, view, keys, part, positions, cut)
-            seen = np.flatnonzero(since < NEVER)
+            since = _known_from(version_events, view, keys, part, positions, cut)
+            visible = np.flatnonzero(since < NEVER)
             part_keys = keys.take(pa.array(part))
-            known = chosen.take(pa.array(seen))
-            result = features_as_of(view, known, part_keys, known_from=since[seen])
+            visible_events = version_events.take(pa.array(visible))
+            result = features_as_of(view, visible_events, part_keys, known_from=since[visible])
             order.append(part)
             for name, column in result.columns.items():
                 values[name].append(column)
                 errors[name].append(result.errors.get(name, np.zeros(len(part), dtype=bool)))
-    place = pa.array(np.argsort(np.concatenate(order)))
+    indexes = pa.array(np.argsort(np.concatenate(order)))
     columns = {
-        n: pa.chunked_array(parts).combine_chunks().take(place) for n, parts in values.items()
+        n: pa.chunked_array(parts).combine_chunks().take(indexes) for n, parts in values.items()
     }
-    masks = {n: np.concatenate(parts)[place.to_numpy()] for n, parts in errors.items()}
+    masks = {n: np.concatenate(parts)[indexes.to_numpy()] for n, parts in errors.items()}
     return AsOf(columns, {name: mask for name, mask in masks.items() if mask.any()})
 
 
 def compare(column: str, logged: Logged, recomputed: pa.ChunkedArray) -> Comparison:
     """Compares one output column. Floats must be equal to the last bit; NaN equals NaN."""
-    chosen = pa.array(logged.checked[column])
-    served = logged.values[column].filter(chosen)
-    other = recomputed.combine_chunks().cast(served.type).filter(chosen)
+    mask = pa.array(logged.checked[column])
+    served = logged.values[column].filter(mask)
+    other = recomputed.combine_chunks().cast(served.type).filter(mask)
     left, right = _null(served), _null(other)
     both = ~left & ~right
     different = both & ~_equal(served, other)
@@ -279,7 +281,7 @@ def _rounds(
 
 
 def _chain(ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int, ...]) -> int:
-    """The number of the first chain that this row can follow; begins one if there is none."""
+    """Appends a row to the first chain it can extend, or to a new chain; returns the index."""
     for number, (last, before) in enumerate(ends):
         later = at > last and all(o >= b for o, b in zip(offsets, before, strict=True))
         if later or (at == last and offsets == before):
@@ -297,14 +299,14 @@ def _known_from(
     positions: Sequence[Position],
     cut: int,
 ) -> Ints:
-    """The time after which the rows know each event: for a tail always, for a head by offset."""
+    """Returns when each event becomes visible: always for the tail, by offset for heads."""
     row_keys = [
         keys.column(name).combine_chunks().take(pa.array(rows)) for name in view.key_columns
     ]
     event_keys = [events.column(name).combine_chunks() for name in view.view.entity.keys]
-    of_rows, of_events, *_ = entity_codes(row_keys, event_keys)
+    row_codes, event_codes, *_ = entity_codes(row_keys, event_keys)
     at = numbers_of(keys.column("__as_of").combine_chunks())[rows]
-    order = np.lexsort((at, of_rows))
+    order = np.lexsort((at, row_codes))
     since = np.full(events.num_rows, _BEFORE, dtype=np.int64)
     head = micros(events.column(view.view.source.available_at)) >= cut
     partition = numbers_of(events.column(PARTITION).combine_chunks())
@@ -312,17 +314,19 @@ def _known_from(
     for number in np.unique(partition[head]):
         part = head & (partition == number)
         ends = np.array([offset_of(positions[r], int(number)) for r in rows[order]], dtype=np.int64)
-        since[part] = _first_seen(of_rows[order], ends, at[order], of_events[part], offset[part])
+        since[part] = _first_seen(
+            row_codes[order], ends, at[order], event_codes[part], offset[part]
+        )
     return since
 
 
-def _first_seen(codes: Ints, ends: Ints, at: Ints, of_events: Ints, offset: Ints) -> Ints:
+def _first_seen(codes: Ints, ends: Ints, at: Ints, event_codes: Ints, offset: Ints) -> Ints:
     """The time just before the entity's first row whose position includes the event."""
     stride = int(max(ends.max(initial=0), offset.max(initial=0))) + 2
-    place = np.searchsorted(codes * stride + ends, of_events * stride + offset, "right")
-    safe = np.minimum(place, len(codes) - 1)
-    seen = (place < len(codes)) & (codes[safe] == of_events) & (of_events >= 0)
-    return np.where(seen, at[safe] - 1, NEVER)
+    indexes = np.searchsorted(codes * stride + ends, event_codes * stride + offset, "right")
+    safe = np.minimum(indexes, len(codes) - 1)
+    is_visible = (indexes < len(codes)) & (codes[safe] == event_codes) & (event_codes >= 0)
+    return np.where(is_visible, at[safe] - 1, NEVER)
 
 
 def _null(column: pa.Array) -> Mask:
@@ -350,19 +354,18 @@ def _smape(a: pa.Array, b: pa.Array, both: Mask) -> float:
     x, y = (pc.cast(c.filter(pa.array(both)), pa.float64(), safe=False).to_numpy() for c in (a, b))
     terms = np.where((x == y) | (np.isnan(x) & np.isnan(y)), 0.0, 2.0)
     # Halved, so that the sum cannot overflow.
-    usual = np.isfinite(x) & np.isfinite(y)
-    x, y = x[usual] / 2, y[usual] / 2
+    is_finite = np.isfinite(x) & np.isfinite(y)
+    x, y = x[is_finite] / 2, y[is_finite] / 2
     size = np.abs(x) + np.abs(y)
-    terms[usual] = 2 * np.divide(np.abs(x - y), size, out=np.zeros(len(x)), where=size > 0)
+    terms[is_finite] = 2 * np.divide(np.abs(x - y), size, out=np.zeros(len(x)), where=size > 0)
     return float(terms.mean())
 
 
 def comparable(plan: ServicePlan, lake: Lake, logged: Logged, now: int) -> Logged:
-    """The served rows, with checks only for those that can still be recomputed offline.
+    """Excludes served rows that can no longer be recomputed offline from the check.
 
-    Rows from before a range of their events was replaced are not checked, until their view is
-    materialized again. Neither are rows whose windows reach back to events that the source no
-    longer keeps at ``now`` (UTC µs).
+    A row is excluded if source events were replaced after its view was materialized, or if its
+    windows extend beyond the source's retention at ``now`` (UTC µs).
     """
     is_in_lake = np.ones(logged.spine.num_rows, dtype=bool)
     for view in plan.views:
@@ -380,9 +383,9 @@ def _is_unchanged(view: ViewPlan, lake: Lake, logged: Logged) -> Mask:
 
 
 def _is_kept(view: ViewPlan, logged: Logged, now: int) -> Mask:
-    at, keep = micros(logged.spine.column(AT)), view.view.source.keep
-    if keep is None:
+    at, retention = micros(logged.spine.column(AT)), view.view.source.keep
+    if retention is None:
         return np.ones(len(at), dtype=bool)
     windows = [a.window for a in view.aggregations.values() if a.window is not None]
-    reach = max((window + hop_of(window, view.view.hop) for window in windows), default=0)
-    return np.asarray(at - reach >= (now - keep) // DAY * DAY)
+    lookback = max((window + hop_of(window, view.view.hop) for window in windows), default=0)
+    return np.asarray(at - lookback >= (now - retention) // DAY * DAY)

@@ -1,4 +1,4 @@
-"""The events behind a version: those of its tail, and those that its heads take from the log."""
+"""Selects the events in a version's tail and heads."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.features.offline.lake import OFFSET, PARTITION
 
 
 def events_of_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:
-    """The tail's events, each id once, and the head's, without ids that the tail has."""
+    """Returns the tail and head events for a cut, deduplicated by id; tail events take priority."""
     available = micros(events.column(source.available_at))
     tail = counting(events.filter(pa.array(available < cut)), source)
     streamed = events.column(OFFSET).is_valid().to_numpy()
@@ -26,10 +26,10 @@ def events_of_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:
 
 
 def _first_of_each_id(head: pa.Table, source: Source) -> pa.Table:
-    """The head with the first event of each id in the log, which is the one that streams count."""
+    """Deduplicates head events like the stream does: the first in log order wins."""
     codes = id_codes(event_ids(head, source))
-    places = [numbers_of(head.column(name).combine_chunks()) for name in (OFFSET, PARTITION)]
-    order = np.lexsort((*places, codes))
+    log_positions = [numbers_of(head.column(name).combine_chunks()) for name in (OFFSET, PARTITION)]
+    order = np.lexsort((*log_positions, codes))
     is_first = np.ones(len(order), dtype=bool)
     is_first[1:] = (np.diff(codes[order]) != 0) | (codes[order][1:] < 0)
     return head.take(pa.array(np.sort(order[is_first])))

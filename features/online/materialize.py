@@ -25,7 +25,7 @@ from tondo.features.system.progress import Advance
 
 StartHead = Callable[[Version], None]
 KEPT = 2
-"""The versions of a view that are kept: the current one, and the previous one for rollback."""
+"""The number of versions retained per view: the current one, and one for rollback."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +61,8 @@ def materialize(
 ) -> Materialized:
     """Writes the tail of everything available before ``cut`` (UTC µs) and publishes it.
 
-    More events than fit into memory go through files in ``scratch``, and ``run`` runs the tasks for
-    them; by default one after the other. The cells pass through ``inspect`` before they are stored.
+    Events that do not fit in memory are spilled to ``scratch`` and processed by tasks that ``run``
+    executes (sequentially by default). The cells pass through ``inspect`` before they are stored.
     ``start_heads`` is called between the two steps and returns when the stream's events since the
     cut are in the version's heads. Raises BadInput for a cut in the future, NotFound for a missing
     table, Conflict if another materialization of the view ran at the same time.
@@ -79,7 +79,7 @@ def materialize(
     version = Version(view_id(view), number, cut, partitions, snapshot)
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
     with held(lake, {source.table: snapshot}):
-        left_out = _only_in_files(view, lake, snapshot, cut) if partitions else 0
+        skipped = _only_in_files(view, lake, snapshot, cut) if partitions else 0
         with scratch_in(scratch) as folder:
             run = run or in_this_process(progress, job="materialize")
             cells = cells_before(view, lake, snapshot, cut, folder, run, progress)
@@ -92,11 +92,11 @@ def materialize(
             store.drop(version)
             raise Conflict(
                 f"another materialization of view {view.name!r} ran at the same time",
-                "Wait for it to end, and materialize the view again if you need a later cut.",
+                "Wait for it to finish, then materialize the view again if you need a later cut.",
             ) from None
     for old in store.versions(version.view)[KEPT:]:
         store.drop(old)
-    return Materialized(version, keys, left_out)
+    return Materialized(version, keys, skipped)
 
 
 def _only_in_files(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:
@@ -111,21 +111,21 @@ def _only_in_files(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> in
             streamed = pc.is_valid(piece.column(OFFSET))
             yield piece.filter(streamed if are_streamed else pc.invert(streamed))
 
-    filed = counting(pa.concat_tables(events(are_streamed=False)), source)
-    if source.id_columns and filed.num_rows:
+    file_events = counting(pa.concat_tables(events(are_streamed=False)), source)
+    if source.id_columns and file_events.num_rows:
         for piece in events(are_streamed=True):
-            heard = event_ids(piece, source).drop_null()
-            is_heard = pc.is_in(event_ids(filed, source), value_set=heard)
-            filed = filed.filter(pc.invert(is_heard))
-    return int(filed.num_rows)
+            streamed_ids = event_ids(piece, source).drop_null()
+            is_streamed = pc.is_in(event_ids(file_events, source), value_set=streamed_ids)
+            file_events = file_events.filter(pc.invert(is_streamed))
+    return int(file_events.num_rows)
 
 
 def pieces_before(
     view: FeatureView, lake: Lake, snapshot: int, cut: int, where: Sequence[Condition] = ()
 ) -> Iterator[pa.Table]:
-    """The events of a snapshot that were available before a cut (UTC µs), in pieces.
+    """Yields chunks of a snapshot's events that were available before a cut (UTC µs).
 
-    Some of them may not count.
+    Late, malformed and duplicate events are not filtered out.
     """
     read = view.columns_read()
     columns = tuple(dict.fromkeys((*read, *view.source.deciding_columns(read))))
@@ -153,22 +153,22 @@ def cells_before(
 def events_of_entity(
     view: FeatureView, lake: Lake, snapshot: int, cut: int, key: Sequence[Any]
 ) -> pa.Table:
-    """Its events that count and were available before a cut (UTC µs); none for a null key."""
+    """Returns an entity's valid events available before a cut (UTC µs); none for a null key."""
     source = view.source
     if None in key:
         return pa.concat_tables(pieces_before(view, lake, 0, cut))
     where = [Condition(name, "==", part) for name, part in zip(view.entity.keys, key, strict=True)]
-    mine = pa.concat_tables(pieces_before(view, lake, snapshot, cut, where))
+    events = pa.concat_tables(pieces_before(view, lake, snapshot, cut, where))
     if not source.id_columns:
-        return counting(mine, source)
-    ids = event_ids(mine, source)
-    known = ids.unique().drop_null()
-    if not len(known):
-        return counting(mine, source)
-    # Of the events with one id, one counts, which may be that of another entity.
-    rivals = (
-        piece.filter(pc.is_in(event_ids(piece, source), value_set=known))
+        return counting(events, source)
+    ids = event_ids(events, source)
+    unique_ids = ids.unique().drop_null()
+    if not len(unique_ids):
+        return counting(events, source)
+    # Only one event per id counts, and it may belong to another entity.
+    duplicates = (
+        piece.filter(pc.is_in(event_ids(piece, source), value_set=unique_ids))
         for piece in pieces_before(view, lake, snapshot, cut)
     )
-    whole = pa.concat_tables([mine.filter(ids.is_null()), *rivals])
-    return matching(counting(whole, source), where)
+    candidates = pa.concat_tables([events.filter(ids.is_null()), *duplicates])
+    return matching(counting(candidates, source), where)

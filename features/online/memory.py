@@ -12,7 +12,7 @@ from tondo.features.online.store import Cell, EntityKey, Found, Head, OnlineStor
 
 
 class MemoryStore(OnlineStore):
-    """Implements OnlineStore in memory, until the process ends."""
+    """Implements OnlineStore in memory, until the process exits."""
 
     def __init__(self) -> None:
         self._entries: dict[str, Entries] = {}
@@ -84,10 +84,10 @@ class MemoryStore(OnlineStore):
         version = catalog.version_at(catalog.published(entries), at)
         if version is None:
             return Found()
-        entry, never = catalog.entry_of(entries, version), Head(0, None, version.cut)
+        entry, initial = catalog.entry_of(entries, version), Head(0, None, version.cut)
         assert entry.tail is not None, "a version is published with its tail"
         tail = self._pieces[entry.tail.name].get(key)
         heads = tuple(self._pieces.get(name, {}).get(key) for name in entry.heads)
         return Found(
-            version, tail, heads, tuple(self._positions.get(n, never) for n in entry.heads)
+            version, tail, heads, tuple(self._positions.get(n, initial) for n in entry.heads)
         )

@@ -1,4 +1,4 @@
-"""What is served if the store is down or too far behind: old values, snapshots or defaults.
+"""Fallbacks for when the store is down or lagging: stale values, snapshots or defaults.
 
 A snapshot is an online store of its own, on the reader's disk. Its values are computed for the time
 when it was taken, not for now: later events are unknown, so later windows would look empty. Values
@@ -21,7 +21,7 @@ from tondo.features.online.store import OnlineReads
 from tondo.features.online.views import UNKNOWN, ViewReader
 
 BRIDGED = HOUR
-"""For how long (µs) cached features may bridge an outage if the service has no ``max_staleness``.
+"""The maximum age (µs) of cached features in an outage, if ``max_staleness`` is not set.
 
 Most outages are shorter. After a longer one a model may do better without the old values.
 """
@@ -29,7 +29,7 @@ _OLDEST = 7 * DAY
 
 
 def snapshot_entry(snapshot: OnlineReads, view: ViewReader, key: bytes, q: int) -> Entry | None:
-    """An entity as a snapshot has it, for the query time ``q`` (µs); None if there is none.
+    """Reads an entity from the snapshot for query time ``q`` (µs); None if it is unavailable.
 
     The snapshot must have been taken before that time, and at most a week before.
     """
@@ -37,14 +37,14 @@ def snapshot_entry(snapshot: OnlineReads, view: ViewReader, key: bytes, q: int) 
         (cells,) = snapshot.read([(view.id, key)], q)
         version = None if cells is None else cells.version
         if cells is not None and version is not None and 0 <= q - version.cut <= _OLDEST:
-            return view.opened(cells, q)
+            return view.decode(cells, q)
     return None
 
 
 def still_known(view: ViewReader, values: Sequence[Finished], silence: int) -> Sequence[Finished]:
-    """Values of which the store has said nothing for ``silence`` (µs).
+    """Marks values as unknown if their window is shorter than the outage of ``silence`` µs.
 
-    A window that began since would look as if nothing had happened, so its value is unknown.
+    Such a window would otherwise look as if it had no events.
     """
     spans = [view.windows.get(name, silence) for name in view.names]
     return [v if span >= silence else UNKNOWN for v, span in zip(values, spans, strict=True)]
@@ -66,8 +66,8 @@ class Substitution:
     A default replaces only those, never ``empty``, ``absent`` or ``expired``, because the model saw
     these in training as they are.
 
-    ``windows`` are those of each view's features. If nothing has been heard of a source for a whole
-    window, the window looks empty. Such values are ``stale``, whatever the service allows.
+    ``windows`` are those of each view's features. If a source has been silent for an entire
+    window, the window looks empty. Such values are ``stale``, regardless of ``max_staleness``.
     """
 
     def __init__(self, plan: ServicePlan, windows: Sequence[Mapping[str, int]]) -> None:
@@ -87,30 +87,29 @@ class Substitution:
     ) -> list[str]:
         """Replaces values and states in place and returns the substitutes.
 
-        ``overdue``, ``late`` and ``old`` are sets of views as bits: served from expired cache
-        entries because the store does not answer, staler than allowed, and from a snapshot.
-        ``unheard`` has, by view, for how long (µs) nothing was heard of it, if that may be too
-        long.
+        ``overdue``, ``late`` and ``old`` are bitmasks of the views that are, respectively, served
+        from expired cache entries, staler than allowed, and served from a snapshot. ``unheard``
+        maps a view's index to the time (µs) since its last update, if that may exceed a window.
         """
         substitutes = []
-        for number, (default, views) in enumerate(self._outputs):
+        for index, (default, views) in enumerate(self._outputs):
             substitute = "none"
-            if views & old and states[number] != "error":
+            if views & old and states[index] != "error":
                 substitute = "snapshot"
-            elif views & late and states[number] != "error":
-                substitute = self._late(number, values, states, default)
-            elif states[number] != "error" and (
-                views & overdue or (unheard and self._is_blind(number, unheard))
+            elif views & late and states[index] != "error":
+                substitute = self._late(index, values, states, default)
+            elif states[index] != "error" and (
+                views & overdue or (unheard and self._is_blind(index, unheard))
             ):
                 substitute = "stale"
-            elif states[number] == "error" and default is not None:
-                values[number], substitute = default, "default"
+            elif states[index] == "error" and default is not None:
+                values[index], substitute = default, "default"
             substitutes.append(substitute)
         return substitutes
 
-    def _is_blind(self, number: int, unheard: Mapping[int, int]) -> bool:
-        """Whether nothing is known about a whole window of a value."""
-        return any(unheard.get(j, 0) > span for j, span in self._spans[number].items())
+    def _is_blind(self, index: int, silences: Mapping[int, int]) -> bool:
+        """Whether an output's source has been silent for longer than its window."""
+        return any(silences.get(j, 0) > span for j, span in self._spans[index].items())
 
     def _late(self, number: int, values: list[Any], states: list[str], default: Any) -> str:
         if not self._default_when_stale:
@@ -125,20 +124,20 @@ class Substitution:
 def _dependencies(
     plan: ServicePlan, windows: Sequence[Mapping[str, int]]
 ) -> tuple[dict[str, int], dict[str, dict[int, int]]]:
-    """For each ``role:feature``, the views behind it as bits, and its shortest window in each."""
+    """Returns, per ``role:feature``, a bitmask of its views and its shortest window in each."""
     views = {f"{v.role}:{name}": 1 << j for j, v in enumerate(plan.views) for name in v.dtypes}
     spans = {
         f"{view.role}:{name}": {j: span}
-        for j, (view, of_view) in enumerate(zip(plan.views, windows, strict=True))
-        for name, span in of_view.items()
+        for j, (view, view_windows) in enumerate(zip(plan.views, windows, strict=True))
+        for name, span in view_windows.items()
     }
     for request in plan.requests:
         for feature, expr in request.derived:
             ref = f"{request.view.name}:{feature}"
             views[ref], spans[ref] = 0, {}
             for name in read_features(expr):
-                read = name if ":" in name else f"{request.view.name}:{name}"
-                views[ref] |= views[read]
-                for j, span in spans.get(read, {}).items():
+                input_ref = name if ":" in name else f"{request.view.name}:{name}"
+                views[ref] |= views[input_ref]
+                for j, span in spans.get(input_ref, {}).items():
                     spans[ref][j] = min(span, spans[ref].get(j, span))
     return views, spans

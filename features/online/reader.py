@@ -1,4 +1,4 @@
-"""Reads a service's features for requests: keys in, values with states and positions out."""
+"""Reads a service's features by entity key, with their states and positions."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ from tondo.features.online.views import Row, ViewReader, add_derived, request_fe
 from tondo.features.system.clock import Clock
 
 HEARD = 30 * SECOND
-"""The shortest silence of a source that counts, in µs: quiet sources report every 10 to 20 s."""
+"""A source is considered silent only after this long (µs); idle ones report every 10 to 20 s."""
 Entries = list[tuple[Entry | None, str]]
-"""What is known of the entities of a row, by view, and where that came from."""
+"""A row's entry in each view, with the tier that it came from."""
 _MANY = 32
-"""For fewer rows, an answer for each takes less time than sorting them by entity."""
+"""Below this many rows, reading row by row is faster than grouping by entity."""
 CACHED, FETCHED, OVERDUE, SNAPSHOT = "L1", "store", "L1, past its life", "snapshot"
 UNKNOWN = "none"
 Part = tuple[list[Finished], Position, tuple[str, int]]
-"""Of one entity: the values of a view, their position, and the tier and age for ``Served``."""
+"""An entity's values in one view, their position, and their cache tier and age."""
 LookUp = Callable[[int, Row], Part | None]
-"""Returns the part of the view with this number for a row, or None if it is not open."""
+"""Returns a row's result for the view with this index, or None on a cache miss."""
 
 
 class FeatureReader:
     """Reads a service's features for many rows at once.
 
-    Cells are cached for ``cache_us``, by the clock or, with ``clock: replay``, by the query time. A
-    store that does not answer is never taken for "no events". Instead, cached cells that are young
-    enough for the service's ``max_staleness``, or without one for ``BRIDGED``, are served as
-    ``stale``, or else the values of the ``snapshot``. If there are none, the value is an ``error``,
-    or its default if the service has one. ``tiers`` counts the entities by where they came from.
+    Cells are cached for ``cache_us``, measured by the clock or, with ``clock: replay``, by query
+    time. An unavailable store is never mistaken for "no events". The reader first falls back to
+    cached cells within the service's ``max_staleness`` (one hour if unset), marked ``stale``, and
+    then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
+    has one. ``tiers`` counts the entities that each tier served.
     """
 
     def __init__(
@@ -62,12 +62,12 @@ class FeatureReader:
         self._cache = CellCache(cache_us)
         self._max_staleness = plan.max_staleness
         self._views = [ViewReader(view) for view in plan.views]
-        places: dict[str, int] = {}
+        indexes: dict[str, int] = {}
         for view in self._views:
             for name in view.names:
-                places[f"{view.role}:{name}"] = len(places)
-        self._derived = request_features(plan.requests, places)
-        self._split = splitter([places[output.ref] for output in plan.outputs])
+                indexes[f"{view.role}:{name}"] = len(indexes)
+        self._derived = request_features(plan.requests, indexes)
+        self._split = splitter([indexes[output.ref] for output in plan.outputs])
         spans = (min(view.windows.values(), default=FOREVER) for view in self._views)
         self._spans = [max(span, HEARD) for span in spans]
         allowed = FOREVER if plan.max_staleness is None else plan.max_staleness
@@ -79,40 +79,40 @@ class FeatureReader:
             self._many = ManyReader(plan, self._views)
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
-        """One answer for each row at its query time (UTC µs), in order, even if the store fails."""
+        """Returns one result per row at its query time (UTC µs), even if the store fails."""
         moments = q if self._is_replay else [self._clock.now()] * len(q)
         if len(rows) >= _MANY and self._many is not None and q.count(q[0]) == len(q):
             moment, at = moments[0], q[0]
-            many = self._many.read(rows, at, lambda j, row: self._part(j, row, moment, at))
-            if many is not None:
+            batch = self._many.read(rows, at, lambda j, row: self._part(j, row, moment, at))
+            if batch is not None:
                 self._tiers[CACHED] += len(rows) * len(self._views)
-                return many
-        answers = self._at_hand(rows, moments, q)
-        rest = [i for i, answer in enumerate(answers) if answer is None]
-        self._tiers[CACHED] += (len(rows) - len(rest)) * len(self._views)
-        if rest:
-            times = [moments[i] for i in rest], [q[i] for i in rest]
+                return batch
+        results = self._at_hand(rows, moments, q)
+        misses = [i for i, result in enumerate(results) if result is None]
+        self._tiers[CACHED] += (len(rows) - len(misses)) * len(self._views)
+        if misses:
+            times = [moments[i] for i in misses], [q[i] for i in misses]
             for i, entries in zip(
-                rest, self._entries([rows[i] for i in rest], *times), strict=True
+                misses, self._entries([rows[i] for i in misses], *times), strict=True
             ):
-                answers[i] = self._served(rows[i], q[i], moments[i], entries)
-        return answers  # type: ignore[return-value]
+                results[i] = self._served(rows[i], q[i], moments[i], entries)
+        return results  # type: ignore[return-value]
 
     def _at_hand(
         self, rows: Sequence[Row], moments: Sequence[int], q: Sequence[int]
     ) -> list[Served | None]:
-        """The answers that need nothing but fresh cells from the cache; None for the others.
+        """Returns the result for each row that is fresh in the cache, and None for other rows.
 
         Each entity is looked up only once for rows of the same time.
         """
-        answers: list[Served | None] = []
+        results: list[Served | None] = []
         by_entity: list[dict[object, Part | None]] = []
         before = None
         for row, moment, at in zip(rows, moments, q, strict=True):
             if at != before:
                 by_entity, before = [{} for _ in self._views], at
-            answers.append(self._joined(row, moment, at, by_entity))
-        return answers
+            results.append(self._joined(row, moment, at, by_entity))
+        return results
 
     def _joined(
         self, row: Row, moment: int, at: int, by_entity: list[dict[object, Part | None]]
@@ -128,13 +128,13 @@ class FeatureReader:
                 part = parts[entity] = self._part(j, row, moment, at)
             if part is None:
                 return None
-            of_view, positions[view.role], tiers[view.role] = part
-            values += of_view
+            view_values, positions[view.role], tiers[view.role] = part
+            values += view_values
         add_derived(values, self._derived, row, at)
-        answer, states = self._split(values)
+        outputs, states = self._split(values)
         if "error" in states:
             return None
-        return Served(answer, states, self._no_substitutes.copy(), positions, at, tiers, True)
+        return Served(outputs, states, self._no_substitutes.copy(), positions, at, tiers, True)
 
     def _part(self, j: int, row: Row, moment: int, at: int) -> Part | None:
         """The values of one view at ``at``, if they are fresh in the cache."""
@@ -148,19 +148,19 @@ class FeatureReader:
     def _entries(
         self, rows: Sequence[Row], moments: Sequence[int], q: Sequence[int]
     ) -> list[Entries]:
-        """The entries by row and view; None for a null key, or if the store does not answer."""
+        """The entries by row and view; None for a null key, or if the store is unavailable."""
         fresh = self._cache.fresh
         entries: list[Entries] = []
         missing: dict[int, list[tuple[int, int, bytes]]] = {}
         for i, (row, moment, at) in enumerate(zip(rows, moments, q, strict=True)):
-            of_row: Entries = []
+            row_entries: Entries = []
             for j, view in enumerate(self._views):
                 key = view.key(row)
                 entry = None if key is None else fresh((j, key), moment, at)
-                of_row.append((entry, CACHED))
+                row_entries.append((entry, CACHED))
                 if entry is None and key is not None:
                     missing.setdefault(at, []).append((i, j, key))
-            entries.append(of_row)
+            entries.append(row_entries)
         for at, lookups in missing.items():
             self._fetch(lookups, at, moments, entries)
         return entries
@@ -173,20 +173,20 @@ class FeatureReader:
         entries: list[Entries],
     ) -> None:
         cells = {(self._views[j].id, key): None for _, j, key in lookups}
-        answers: Mapping[tuple[str, bytes], Found | None] = {}
+        results: Mapping[tuple[str, bytes], Found | None] = {}
         with suppress(Unavailable):
             self._see_versions({j for _, j, _ in lookups})
-            answers = self._answers(list(cells), at)
-        opened: dict[tuple[int, bytes], Entry | None] = {}
+            results = self._answers(list(cells), at)
+        by_entity: dict[tuple[int, bytes], Entry | None] = {}
         for i, j, key in lookups:
-            if (j, key) not in opened:
-                answer = answers.get((self._views[j].id, key))
-                opened[j, key] = self._opened(j, key, answer, moments[i])
-            entry = opened[j, key]
+            if (j, key) not in by_entity:
+                result = results.get((self._views[j].id, key))
+                by_entity[j, key] = self._opened(j, key, result, moments[i])
+            entry = by_entity[j, key]
             entries[i][j] = (entry, FETCHED) if entry else self._instead(j, key, at)
 
     def _see_versions(self, views: Iterable[int]) -> None:
-        """Records current versions for replays, whose answers may come from the previous one."""
+        """Records current versions during a replay, whose reads may return the previous version."""
         if self._cache.is_used and self._is_replay:
             for j in views:
                 for version in self._store.versions(self._views[j].id)[:1]:
@@ -195,28 +195,28 @@ class FeatureReader:
     def _answers(
         self, cells: list[tuple[str, bytes]], at: int
     ) -> dict[tuple[str, bytes], Found | None]:
-        """The store's answers, except for damaged cells, which do not affect others."""
+        """Reads cells from the store, omitting damaged ones so that they do not fail the batch."""
         try:
             return dict(zip(cells, self._store.read(cells, at), strict=True))
         except DamagedData:
             one_by_one = (self._answers([cell], at) for cell in cells if len(cells) > 1)
-            return {cell: answer for part in one_by_one for cell, answer in part.items()}
+            return {cell: result for part in one_by_one for cell, result in part.items()}
 
-    def _opened(self, j: int, key: bytes, answer: Found | None, moment: int) -> Entry | None:
-        if answer is None:
+    def _opened(self, j: int, key: bytes, result: Found | None, moment: int) -> Entry | None:
+        if result is None:
             return None
         try:
-            entry = self._views[j].opened(answer, moment)
+            entry = self._views[j].decode(result, moment)
         except DamagedData:
             return None
-        if answer.version is not None:
+        if result.version is not None:
             if not self._is_replay:
-                self._cache.see(j, answer.version)
+                self._cache.see(j, result.version)
             self._cache.put((j, key), entry, entry.through + self._fresh_for[j])
         return entry
 
     def _instead(self, j: int, key: bytes, at: int) -> tuple[Entry | None, str]:
-        """What is known of an entity while the store does not answer, and where it came from."""
+        """Returns a fallback entry and its tier, for use while the store is unavailable."""
         entry = self._overdue((j, key), at)
         if self._snapshot is None or (entry is not None and self._is_whole(j, entry, at)):
             return entry, OVERDUE
@@ -230,7 +230,7 @@ class FeatureReader:
         return max(stored, cached, key=operator.attrgetter("through")), SNAPSHOT
 
     def _overdue(self, key: tuple[int, bytes], q: int) -> Entry | None:
-        """A cached entry that may still be served as stale while the store does not answer."""
+        """A cached entry that may still be served as stale while the store is unavailable."""
         entry = self._cache.any(key)
         if entry is None:
             return None
@@ -239,7 +239,7 @@ class FeatureReader:
         return entry if q - entry.through <= self._max_staleness else None
 
     def _is_whole(self, j: int, entry: Entry, q: int) -> bool:
-        """Whether an overdue entry has a value for every window; see ``still_known``."""
+        """Whether an expired entry is recent enough to have a value for every window."""
         return self._max_staleness is not None or q - entry.since <= self._spans[j]
 
     def _served(self, row: Row, q: int, moment: int, entries: Entries) -> Served:
@@ -247,8 +247,8 @@ class FeatureReader:
         values: list[Finished] = []
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
-        unheard: dict[int, int] = {}
-        overdue = late = old = 0
+        silences: dict[int, int] = {}
+        overdue = late = from_snapshot = 0
         for j, (view, (entry, origin)) in enumerate(zip(self._views, entries, strict=True)):
             if entry is None:
                 is_null = any(row[name] is None for name in view.keys)
@@ -259,11 +259,15 @@ class FeatureReader:
             if origin is SNAPSHOT:
                 values += outage.values_then(view, entry, at)
                 tiers[view.role] = (SNAPSHOT, at - entry.through)
-                old |= 1 << j
+                from_snapshot |= 1 << j
                 continue
-            of_view = self._view_values(view, entry, at)
+            view_values = self._view_values(view, entry, at)
             is_bridged = origin is OVERDUE and self._max_staleness is None
-            values += outage.still_known(view, of_view, at - entry.since) if is_bridged else of_view
+            values += (
+                outage.still_known(view, view_values, at - entry.since)
+                if is_bridged
+                else view_values
+            )
             tier = CACHED
             if origin is FETCHED:
                 tier = entry.origin.tier if entry.origin else FETCHED
@@ -273,20 +277,22 @@ class FeatureReader:
             if age > self._fresh_for[j]:
                 late |= self._is_late(entry, at) << j
                 if age > self._spans[j]:
-                    unheard[j] = age
+                    silences[j] = age
         self._tiers.update(tier for tier, _ in tiers.values())
         add_derived(values, self._derived, row, at)
-        answer, states = self._split(values)
-        if overdue or late or old or unheard or "error" in states:
-            substitutes = self._substitution.replace(answer, states, overdue, late, unheard, old)
+        outputs, states = self._split(values)
+        if overdue or late or from_snapshot or silences or "error" in states:
+            substitutes = self._substitution.replace(
+                outputs, states, overdue, late, silences, from_snapshot
+            )
         else:
             substitutes = self._no_substitutes.copy()
-        return Served(answer, states, substitutes, positions, at, tiers)
+        return Served(outputs, states, substitutes, positions, at, tiers)
 
     def _view_values(self, view: ViewReader, entry: Entry, at: int) -> list[Finished]:
         memo = entry.memo
         if memo is not None and memo.begins <= at < memo.ends:
-            return view.moved(memo.values, at)
+            return view.with_time_dependent(memo.values, at)
         if at <= entry.floor or not entry.is_published:
             return view.unknown
         try:
@@ -307,7 +313,7 @@ class FeatureReader:
 
 
 def _age(entry: Entry, moment: int) -> int:
-    """How long ago (µs) the store returned an entry."""
+    """Returns the time (µs) since the store returned an entry."""
     return max(moment - entry.since, 0)
 
 
@@ -315,17 +321,17 @@ class ManyReader:
     """Reads a plan whose request fields are not combined with stored features."""
 
     def __init__(self, plan: ServicePlan, views: Sequence[ViewReader]) -> None:
-        """Raises KeyError for other plans."""
-        places: dict[str, int] = {}
-        self._derived = request_features(plan.requests, places)
-        self._computed = _Chosen(plan, places)
+        """Raises KeyError if the plan combines request fields with stored features."""
+        indexes: dict[str, int] = {}
+        self._derived = request_features(plan.requests, indexes)
+        self._computed = _Chosen(plan, indexes)
         self._views = [
             (view, _Chosen(plan, {f"{view.role}:{name}": i for i, name in enumerate(view.names)}))
             for view in views
         ]
 
     def read(self, rows: Sequence[Row], at: int, look_up: LookUp) -> ServedMany | None:
-        """The answers as of ``at`` (µs), or None if some value is an error or not at hand."""
+        """Returns the results as of ``at`` (µs), or None if any value is an error or not cached."""
         groups = []
         for number in range(len(self._views)):
             group = self._stored(number, rows, look_up)
@@ -333,24 +339,24 @@ class ManyReader:
                 return None
             groups.append(group)
         if self._derived:
-            answers = [one for row in rows if (one := self._of_request(row, at)) is not None]
-            if len(answers) < len(rows):
+            results = [result for row in rows if (result := self._of_request(row, at)) is not None]
+            if len(results) < len(rows):
                 return None
-            groups.append(Group("", self._computed.outputs, answers, [*range(len(rows))]))
+            groups.append(Group("", self._computed.outputs, results, [*range(len(rows))]))
         return ServedMany(groups, at, len(rows))
 
     def _stored(self, number: int, rows: Sequence[Row], look_up: LookUp) -> Group | None:
-        view, chosen = self._views[number]
+        view, selector = self._views[number]
         entities = [*map(view.entity, rows)]
         distinct = dict(zip(entities, rows, strict=True))
-        answers = []
+        results = []
         for row in distinct.values():
             part = look_up(number, row)
-            if part is None or (one := chosen.of(*part)) is None:
+            if part is None or (result := selector.of(*part)) is None:
                 return None
-            answers.append(one)
-        places = {entity: place for place, entity in enumerate(distinct)}
-        return Group(view.role, chosen.outputs, answers, [places[entity] for entity in entities])
+            results.append(result)
+        indexes = {entity: index for index, entity in enumerate(distinct)}
+        return Group(view.role, selector.outputs, results, [indexes[entity] for entity in entities])
 
     def _of_request(self, row: Row, at: int) -> Known | None:
         values: list[Finished] = []
@@ -359,12 +365,14 @@ class ManyReader:
 
 
 class _Chosen:
-    """The outputs of a plan among the values at these places, which are by ``role:feature``."""
+    """Selects a plan's outputs from a list of values, given the index of each ``role:feature``."""
 
-    def __init__(self, plan: ServicePlan, places: Mapping[str, int]) -> None:
-        chosen = {n: places[out.ref] for n, out in enumerate(plan.outputs) if out.ref in places}
-        self.outputs = tuple(chosen)
-        self._split = splitter([*chosen.values()])
+    def __init__(self, plan: ServicePlan, indexes: Mapping[str, int]) -> None:
+        by_output = {
+            n: indexes[out.ref] for n, out in enumerate(plan.outputs) if out.ref in indexes
+        }
+        self.outputs = tuple(by_output)
+        self._split = splitter([*by_output.values()])
 
     def of(
         self,

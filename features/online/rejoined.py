@@ -1,4 +1,4 @@
-"""What the heads of a version joined their events with, recomputed from the lake."""
+"""Recomputes, from the lake, the joined columns that a version's heads saw."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ Rejoin: TypeAlias = Callable[[Source, pa.Table, int], pa.Table]
 
 
 def rejoined(lake: Lake, source: Source, events: pa.Table, cut: int) -> pa.Table:
-    """The events with joined columns that leave out what came from files after the cut (UTC µs).
+    """Recomputes joined columns, ignoring rows loaded from files after the cut (UTC µs).
 
     Heads only follow logs, so such rows count from the next materialization on.
     """
     plan = join_plan(source, events.column_names)
     if plan is None:
         return events
-    known = {}
+    sources = {}
     for name, (other, columns) in columns_read(plan).items():
         table = events_of(other, lake)
         rows = table.scan(table.latest(), [*columns, PARTITION, OFFSET])
-        known[name] = events_of_cut(rows, other, cut)
+        sources[name] = events_of_cut(rows, other, cut)
     bare = events.drop_columns([output.column for output in plan.outputs])
-    return join_in_memory(plan, known, bare, source.available_at).select(events.column_names)
+    return join_in_memory(plan, sources, bare, source.available_at).select(events.column_names)

@@ -17,28 +17,28 @@ HEAD_BYTES = _HEAD.size
 
 
 def sealed_cell(key: bytes, cell: bytes) -> bytes:
-    """A cell, followed by the checksum of its key and itself."""
+    """Appends a checksum that covers both the key and the cell."""
     return cell + crc32(cell, crc32(key)).to_bytes(4, "little")
 
 
-def opened_cell(key: bytes, raw: bytes, what: str) -> bytes:
-    """The cell without its checksum. Raises DamagedData, about ``what``, if that does not match."""
+def opened_cell(key: bytes, raw: bytes, description: str) -> bytes:
+    """Verifies and strips a cell's checksum. Raises DamagedData if it does not match."""
     if crc32(raw, crc32(key)) != RESIDUE:
-        raise damaged(what)
+        raise damaged(description)
     return raw[:-4]
 
 
 def pack_head(head: Head) -> bytes:
-    """A position in 25 bytes."""
+    """Encodes a head's position in 25 bytes."""
     return _HEAD.pack(head.offset, head.through, head.newest is not None, head.newest or 0)
 
 
 def unpack_head(raw: bytes) -> Head:
     """The position from the result of ``pack_head``."""
-    offset, through, known, newest = _HEAD.unpack(raw)
-    return Head(offset, newest if known else None, through)
+    offset, through, has_newest, newest = _HEAD.unpack(raw)
+    return Head(offset, newest if has_newest else None, through)
 
 
-def damaged(what: str) -> DamagedData:
-    """The error for bytes that are not what was written."""
-    return DamagedData(f"{what} is damaged", "Materialize the view again.")
+def damaged(description: str) -> DamagedData:
+    """Returns the error for corrupt stored data."""
+    return DamagedData(f"{description} is damaged", "Materialize the view again.")

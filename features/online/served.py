@@ -27,15 +27,15 @@ NOWHERE = Position(0, 0)
 
 @dataclass(slots=True)
 class Served:
-    """The answer for one row: values, states and substitutes in the order of the plan's outputs.
+    """The features served for one row: values, states and substitutes, in the plan's output order.
 
     A state is ``value``, ``empty``, ``absent``, ``expired`` or ``error``, a substitute ``none``,
     ``stale``, ``default`` or ``snapshot`` (docs/reference/semantics.md, section 7).
 
-    ``positions`` and ``tiers`` (which cache or store answered, and the answer's age in µs) are by
+    ``positions`` and ``tiers`` (the cache or store that was hit, and the data's age in µs) are by
     role. ``at`` is the time that the values are for, UTC µs: the query time, but later than the
     newest event in a head. ``is_plain`` says that no value is an error or was substituted; it may
-    be false without need.
+    be false even in that case.
     """
 
     values: list[Any]
@@ -50,15 +50,16 @@ class Served:
 Known = tuple[list[Any], list[str], Position | None, tuple[str, int] | None]
 """The outputs of one entity: values, states, position and tier.
 
-What is computed from request fields has neither position nor tier.
+Outputs computed from request fields have neither position nor tier.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """What many rows have from one view, or, with the role "", from their request fields.
+    """A batch's outputs from one view, or from request fields if ``role`` is "".
 
-    ``outputs`` are the numbers of its outputs in the plan. ``places`` has the entity of each row.
+    ``outputs`` are indexes into the plan's outputs. ``places`` holds each row's index into
+    ``entities``.
     """
 
     role: str
@@ -67,15 +68,15 @@ class Group:
     places: list[int]
 
     def part(self, rows: slice) -> Group:
-        """The same for some of the rows, with only their entities."""
-        places = self.places[rows]
-        numbers = {place: number for number, place in enumerate(dict.fromkeys(places))}
-        entities = [self.entities[place] for place in numbers]
-        return Group(self.role, self.outputs, entities, [numbers[place] for place in places])
+        """Returns the group for a slice of the rows, with only their entities."""
+        indexes = self.places[rows]
+        numbers = {index: number for number, index in enumerate(dict.fromkeys(indexes))}
+        entities = [self.entities[index] for index in numbers]
+        return Group(self.role, self.outputs, entities, [numbers[index] for index in indexes])
 
 
 class ServedMany(Sequence[Served]):
-    """The answers as of ``at`` (UTC µs). None of their values is an error or was substituted."""
+    """The features served for a batch as of ``at`` (UTC µs), with no errors or substitutes."""
 
     __slots__ = ("_size", "at", "groups")
 
@@ -102,14 +103,20 @@ class ServedMany(Sequence[Served]):
         return ServedMany([group.part(rows) for group in self.groups], self.at, size)
 
     def states(self) -> tuple[list[str], list[str]]:
-        """Two lists that have the states of all values, the first one only ``value``."""
+        """Returns all states, split into a list of only ``value`` and a list of the rest."""
         plain = 0
         others: list[str] = []
         for group in self.groups:
-            unusual = [states.count("value") < len(states) for _, states, *_ in group.entities]
-            odd = [place for place in group.places if unusual[place]] if any(unusual) else []
-            plain += (len(group.places) - len(odd)) * len(group.outputs)
-            others += chain.from_iterable(group.entities[place][1] for place in odd)
+            has_other_state = [
+                states.count("value") < len(states) for _, states, *_ in group.entities
+            ]
+            other_indexes = (
+                [index for index in group.places if has_other_state[index]]
+                if any(has_other_state)
+                else []
+            )
+            plain += (len(group.places) - len(other_indexes)) * len(group.outputs)
+            others += chain.from_iterable(group.entities[index][1] for index in other_indexes)
         return ["value"] * plain, others
 
     def _row(self, row: int) -> Served:
@@ -118,8 +125,10 @@ class ServedMany(Sequence[Served]):
         states = [""] * count
         positions, tiers = {}, {}
         for group in self.groups:
-            of_entity, its_states, position, tier = group.entities[group.places[row]]
-            for output, value, state in zip(group.outputs, of_entity, its_states, strict=True):
+            entity_values, entity_states, position, tier = group.entities[group.places[row]]
+            for output, value, state in zip(
+                group.outputs, entity_values, entity_states, strict=True
+            ):
                 values[output], states[output] = value, state
             if position is not None and tier is not None:
                 positions[group.role], tiers[group.role] = position, tier

@@ -51,9 +51,9 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The cache tier that an answer came from, and the time when the store returned it.
+    """The cache tier that a result came from, and the time when the store returned it.
 
-    No cache keeps the answer after ``until``. Times are UTC µs.
+    No cache retains the result after ``until``. Times are UTC µs.
     """
 
     tier: str
@@ -63,9 +63,9 @@ class Origin:
 
 @dataclass(slots=True)  # creating frozen ones takes three times as long, and requests create many
 class Found:
-    """What is known of one entity in one view; ``heads`` and ``positions`` are by partition.
+    """An entity's stored cells in one view; ``heads`` and ``positions`` are by partition.
 
-    ``version`` is None if the view was never published. An absent cell is None. An answer from a
+    ``version`` is None if the view was never published. An absent cell is None. A result from a
     shared cache has an ``origin``, which comparisons ignore.
     """
 
@@ -77,27 +77,27 @@ class Found:
 
 
 class OnlineReads(Protocol):
-    """What requests need of an online store: the store itself, or caches in front of it."""
+    """The read-only interface of an online store, also implemented by caches in front of it."""
 
     def versions(self, view: str) -> tuple[Version, ...]:
         """The published versions of a view that are still kept, the current one first."""
         ...
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
-        """What is known of each (view, key), in order, at the query time ``at``.
+        """Returns the cells for each (view, key), in order, at query time ``at`` (UTC µs).
 
-        Answers come from the view's current version, or from the previous one if only that one's
-        cut is not after ``at`` (UTC µs). None means that this answer is not available now, but
-        others are. Raises Unavailable if there are no answers, DamagedData for damaged cells.
+        Reads the view's current version, or the previous version if ``at`` falls between their
+        cuts. A result is None if that entity is temporarily unavailable. Raises Unavailable if the
+        whole read fails, and DamagedData for damaged cells.
         """
         ...
 
 
 class OnlineStore(OnlineReads, Protocol):
-    """Cells by view, version and entity. Every method raises Unavailable if it cannot answer."""
+    """Cells by view, version and entity. Every method raises Unavailable if the store is down."""
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
-        """As in ``OnlineReads``, but returns all answers or raises."""
+        """Returns the cells for every (view, key), or raises; no result is ever None."""
         ...
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
@@ -141,7 +141,7 @@ class OnlineStore(OnlineReads, Protocol):
         ...
 
     def remains(self) -> tuple[str, ...]:
-        """What the storage itself keeps of erased data for a while, and until when."""
+        """Describes any erased data that the backend still retains, and for how long."""
         ...
 
     def drop(self, version: Version) -> None:
@@ -150,21 +150,21 @@ class OnlineStore(OnlineReads, Protocol):
 
 
 def in_portions(
-    cells: Iterable[Cell], most_bytes: int, most_cells: int = sys.maxsize
+    cells: Iterable[Cell], max_bytes: int, max_cells: int = sys.maxsize
 ) -> Iterator[dict[bytes, bytes]]:
-    """Cells by key, a portion at a time. Only a single larger cell exceeds the size."""
-    portion: dict[bytes, bytes] = {}
+    """Yields cells by key in batches, ending each batch once it reaches either limit."""
+    batch: dict[bytes, bytes] = {}
     size = 0
     for key, cell in cells:
-        portion[key] = cell
+        batch[key] = cell
         size += len(key) + len(cell)
-        if size >= most_bytes or len(portion) >= most_cells:
-            yield portion
-            portion, size = {}, 0
-    if portion:
-        yield portion
+        if size >= max_bytes or len(batch) >= max_cells:
+            yield batch
+            batch, size = {}, 0
+    if batch:
+        yield batch
 
 
 def file_label(view: str) -> str:
-    """How the names of a view's files begin, up to the first dot. Views may share a label."""
+    """Returns a view's file name prefix, up to the first dot. Views may share a prefix."""
     return re.sub(r"[^\w@-]", "_", view, flags=re.ASCII)[:80]

@@ -31,22 +31,22 @@ from tondo.features.online.store import Cell
 from tondo.features.system.progress import Advance
 
 _BLOCK, _PARTIALS = 10_000, 2_000_000
-"""The most events that are aggregated at once, and the most partials that these can have."""
+"""The maximum numbers of events and partials in one block."""
 IN_MEMORY_ROWS = 500_000
-"""The events up to which stages are not worthwhile, and those of each file that is split."""
+"""The number of events processed in memory; larger inputs are spilled in blocks of this size."""
 _TASK_ROWS = 250_000
-"""The fewest events of a task, unless it is the last."""
+"""The minimum number of events per task, except for the last task."""
 _BUCKETS = 256
 _CELLS = 1_000
-"""The cells that are read together, from each of the results that are merged."""
+"""The number of cells read at a time from each task's output during the merge."""
 
 
 def tail_cells(
     view: FeatureView, events: pa.Table, cut: int, progress: Advance | None = None
 ) -> Iterator[Cell]:
     """A cell for every entity with events, in the order of the keys."""
-    # Events of one entity that follow each other are aggregated at once, and its state, which is
-    # much larger than the cell, is needed only for so long.
+    # Sort by entity, so that each entity's state, which is much larger than its cell, can be
+    # freed as soon as its events are aggregated.
     events = whole_facts(events, view).sort_by([(key, "ascending") for key in view.entity.keys])
     algebra = ViewAlgebra(view)
     states: dict[bytes, EntityState] = {}
@@ -58,9 +58,9 @@ def tail_cells(
         for key in block.touched - states.keys():
             states[key] = EntityState(algebra.slots)
         block.add_to(states)
-        done = min(start + size, events.num_rows)
+        processed_rows = min(start + size, events.num_rows)
         if progress is not None:
-            progress(f"materialize {view.name}", done, events.num_rows)
+            progress(f"materialize {view.name}", processed_rows, events.num_rows)
     cells += [_cell(key, state, cut) for key, state in states.items()]
     yield from sorted(cells)
 
@@ -89,32 +89,34 @@ class TailPart:
 
 
 def in_blocks(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
-    """The same rows in tables of at least ``IN_MEMORY_ROWS``, except for the last."""
-    held: list[pa.Table] = []
+    """Regroups tables into blocks of at least ``IN_MEMORY_ROWS`` rows; the last may be smaller."""
+    buffer: list[pa.Table] = []
     for table in tables:
-        held.append(table)
-        if sum(one.num_rows for one in held) >= IN_MEMORY_ROWS:
-            yield pa.concat_tables(held)
-            held = []
-    if held:
-        yield pa.concat_tables(held)
+        buffer.append(table)
+        if sum(part.num_rows for part in buffer) >= IN_MEMORY_ROWS:
+            yield pa.concat_tables(buffer)
+            buffer = []
+    if buffer:
+        yield pa.concat_tables(buffer)
 
 
 def staged_cells(
     view: FeatureView, blocks: Iterable[pa.Table], cut: int, folder: Place, run: Runner
 ) -> Iterator[Cell]:
-    """The same for more events than fit into memory.
+    """Computes tail cells from events that do not fit in memory.
 
-    The events are split by entity into files. Each task computes the cells of some entities, and
-    the results, which are sorted, are merged. ``blocks`` have the source's events, of which some
-    may not count. All tasks must be able to use the ``folder``.
+    The events are partitioned by entity into files. Each task computes the cells for some entities,
+    and the sorted results are merged. ``blocks`` may include late, malformed and duplicate events.
+    ``folder`` must be accessible to all tasks.
     """
     source, keys = view.source, view.entity.keys
-    if source.id_columns:  # which of the events with one id counts depends on all of them
+    if source.id_columns:  # deduplication needs all events with the same id together
         by_id = _split(blocks, folder, "ids", lambda rows: buckets_of_ids(rows, source, _BUCKETS))
         blocks = in_blocks(read_place(by_id.files, bucket) for bucket in range(_BUCKETS))
-    counted = (_of_entities(counting(rows, source), keys) for rows in blocks)
-    events = _split(counted, folder, "events", lambda rows: bucket_of(rows.select(keys), _BUCKETS))
+    valid_blocks = (_of_entities(counting(rows, source), keys) for rows in blocks)
+    events = _split(
+        valid_blocks, folder, "events", lambda rows: bucket_of(rows.select(keys), _BUCKETS)
+    )
     parts = [
         TailPart(view, events.files, buckets, cut, f"{folder}/cells-{buckets.start}.arrow")
         for buckets in _shared_out(events.rows)
@@ -131,7 +133,7 @@ def write_cells(work: TailPart) -> None:
 
 
 def _of_entities(events: pa.Table, keys: Sequence[str]) -> pa.Table:
-    """The events that have a whole key."""
+    """Drops the events that have a null in any key column."""
     for key in keys:
         events = events.filter(events.column(key).is_valid())
     return events
@@ -152,18 +154,18 @@ def _split(
 
 def _shared_out(rows: Sequence[int]) -> Iterator[range]:
     """All buckets, in ranges with enough rows for a task."""
-    start = held = 0
+    start = total = 0
     for end, count in enumerate(rows, 1):
-        held += count
-        if held >= _TASK_ROWS or end == len(rows):
+        total += count
+        if total >= _TASK_ROWS or end == len(rows):
             yield range(start, end)
-            start, held = end, 0
+            start, total = end, 0
 
 
 def _tables(cells: Iterator[Cell]) -> Iterator[pa.Table]:
-    """At least one table, which may be empty."""
-    while some := [*itertools.islice(cells, _CELLS)]:
-        yield _table(some)
+    """Yields cells in tables, ending with an empty table so that there is always at least one."""
+    while batch := [*itertools.islice(cells, _CELLS)]:
+        yield _table(batch)
     yield _table([])
 
 

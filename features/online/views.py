@@ -71,48 +71,50 @@ class ViewReader:
         self._absent = self._with_steady([*aggregate(self._ordered, (), 0, None)])
 
     def _order_derived(self, names: list[str], plan: ViewPlan) -> None:
-        moving = changing_with_time(plan.derived)
-        places = {name: place for place, name in enumerate(names)}
+        time_dependent = changing_with_time(plan.derived)
+        indexes = {name: index for index, name in enumerate(names)}
         self._steady: list[Derived] = []
         self._moving: list[Derived] = []
-        for are_moving, chosen in ((False, self._steady), (True, self._moving)):
+        for is_time_dependent, features in ((False, self._steady), (True, self._moving)):
             for name, expr in plan.derived:
-                if (name in moving) == are_moving:
-                    chosen.append(Derived(expr, plan.schema, places))
-                    places[name] = len(places)
-        self.names = list(places)
+                if (name in time_dependent) == is_time_dependent:
+                    features.append(Derived(expr, plan.schema, indexes))
+                    indexes[name] = len(indexes)
+        self.names = list(indexes)
         for name, expr in plan.derived:
             if spans := [self.windows[r] for r in read_features(expr) if r in self.windows]:
                 self.windows[name] = min(spans)
 
-    def opened(self, found: Found, now: int) -> Entry:
-        """What the store found, decoded. Raises DamagedData."""
-        version = found.version
+    def decode(self, result: Found, now: int) -> Entry:
+        """Decodes a store result into a cache entry. Raises DamagedData."""
+        version = result.version
         if version is None:
-            return Entry((), NOWHERE, NEVER, NEVER, now, found.origin)
-        blobs = [found.tail, *found.heads]
+            return Entry((), NOWHERE, NEVER, NEVER, now, result.origin)
+        blobs = [result.tail, *result.heads]
         cells = tuple([OpenCell(self._slots, blob) for blob in blobs if blob is not None])
-        position, newest, through = self._moment(version, found.positions)
-        return Entry(cells, position, newest, through, now, found.origin)
+        position, newest, through = self._moment(version, result.positions)
+        return Entry(cells, position, newest, through, now, result.origin)
 
     def _moment(self, version: Version, heads: tuple[Head, ...]) -> Moment:
         """The position of a version and its heads, reused for the many entities of a request."""
-        known, seen, moment = self._last
-        if known is version and seen is heads:
-            return moment
+        last_version, last_heads, freshness = self._last
+        if last_version is version and last_heads is heads:
+            return freshness
         newest = max([h.newest for h in heads if h.newest is not None], default=NEVER)
         through = min([h.through for h in heads], default=version.cut)
         position = Position(version.number, version.cut, tuple([head.offset for head in heads]))
-        moment = position, newest, max(through, version.cut)
-        self._last = version, heads, moment  # one assignment, because threads share a reader
-        return moment
+        freshness = position, newest, max(through, version.cut)
+        self._last = version, heads, freshness  # one assignment, because threads share a reader
+        return freshness
 
     def values(self, entry: Entry, q: int) -> list[Finished]:
         """The entity's values at ``q`` (µs). Raises DamagedData."""
-        return self.moved(self._steady_values(entry, q) if entry.cells else self._absent, q)
+        return self.with_time_dependent(
+            self._steady_values(entry, q) if entry.cells else self._absent, q
+        )
 
-    def moved(self, steady: list[Finished], q: int) -> list[Finished]:
-        """The steady values, followed by those that change with the query time."""
+    def with_time_dependent(self, steady: list[Finished], q: int) -> list[Finished]:
+        """Returns ``steady`` followed by the derived values that depend on the query time."""
         if not self._moving:
             return steady
         values = list(steady)
@@ -129,26 +131,26 @@ class ViewReader:
         entry.memo = memo = self._finished(memo, entry.cells, q)
         return memo.values
 
-    def _finished(self, known: Memo | None, cells: tuple[OpenCell, ...], q: int) -> Memo:
+    def _finished(self, previous: Memo | None, cells: tuple[OpenCell, ...], q: int) -> Memo:
         """The values at ``q``: reuses those that are still valid and computes the others."""
         starts = [(q - window) // hop for window, hop, _ in self._windows]
         parts = [
             group.since(cells, starts[i] * hop)
-            if known is None or known.starts[i] != starts[i]
-            else known.parts[i]
+            if previous is None or previous.starts[i] != starts[i]
+            else previous.parts[i]
             for i, (_, hop, group) in enumerate(self._windows)
         ]
-        if known is not None and known.since <= q < known.until:
-            since, until = known.since, known.until
-            parts.append(known.parts[-1])
+        if previous is not None and previous.since <= q < previous.until:
+            since, until = previous.since, previous.until
+            parts.append(previous.parts[-1])
         else:
             since, until = q, FOREVER
-            whole: list[Finished] = []
+            unwindowed: list[Finished] = []
             for group in self._whole:
                 values, end = group.whole(cells, q, self._ttl)
-                whole += values
+                unwindowed += values
                 until = min(until, end)
-            parts.append(whole)
+            parts.append(unwindowed)
         begins, ends = since, until
         for start, (window, hop, _) in zip(starts, self._windows, strict=True):
             begins = max(begins, start * hop + window)
@@ -162,24 +164,24 @@ class ViewReader:
 
 
 class Derived:
-    """A feature that is computed from others, whose values are at ``places``."""
+    """Computes a derived feature from request fields and other features' values."""
 
     __slots__ = ("_compute", "_copied", "_reads")
 
-    def __init__(self, expr: Expr, schema: Mapping[str, DType], places: Mapping[str, int]) -> None:
+    def __init__(self, expr: Expr, schema: Mapping[str, DType], indexes: Mapping[str, int]) -> None:
         self._compute = compile_row(expr, schema)
         self._copied = expr.name if isinstance(expr, Col) else None
-        self._reads = [(f"@{read}", places[read]) for read in read_features(expr)]
+        self._reads = [(f"@{read}", indexes[read]) for read in read_features(expr)]
 
     def value(self, values: Sequence[Finished], row: Row, q: int) -> Finished:
-        """Its value for a row of request fields at ``q``; an error if one of its inputs is one."""
+        """Computes the feature for a request row at ``q``. An error in any input propagates."""
         if self._copied is not None:
             value = row[self._copied]
             return EMPTY if value is None else (value, "value")
         if self._reads:
             row = dict(row)
-            for name, place in self._reads:
-                row[name], state = values[place]
+            for name, index in self._reads:
+                row[name], state = values[index]
                 if state == "error":
                     return UNKNOWN
         try:
@@ -189,25 +191,25 @@ class Derived:
         return (value, "value") if value is not None else self._null(values)
 
     def _null(self, values: Sequence[Finished]) -> Finished:
-        states = {values[place][1] for _, place in self._reads}
+        states = {values[index][1] for _, index in self._reads}
         return Value(
             None, next((s for s in ("expired", "empty", "absent") if s in states), "empty")
         )
 
 
-def request_features(plans: Iterable[RequestPlan], places: dict[str, int]) -> list[Derived]:
-    """The features of request views; their values follow those at ``places`` (``role:feature``)."""
+def request_features(plans: Iterable[RequestPlan], indexes: dict[str, int]) -> list[Derived]:
+    """Compiles the request views' features, and adds each ``role:feature`` to ``indexes``."""
     features = []
     for plan in plans:
-        local = dict(places)
+        local = dict(indexes)
         for name, expr in plan.derived:
             features.append(Derived(expr, plan.schema, local))
-            local[name] = places[f"{plan.view.name}:{name}"] = len(places)
+            local[name] = indexes[f"{plan.view.name}:{name}"] = len(indexes)
     return features
 
 
 def add_derived(values: list[Finished], features: Iterable[Derived], row: Row, q: int) -> None:
-    """Adds the values of features that are computed from those before them."""
+    """Computes derived features in order and appends them to ``values``."""
     for feature in features:
         values.append(feature.value(values, row, q))
 
@@ -216,19 +218,19 @@ def _groups(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
     """Readers for the groups that contain these slots."""
     groups: dict[int, list[int]] = {}
     for index in indexes:
-        number, place = slots.places[index]
-        groups.setdefault(number, []).append(place)
-    return [GroupReader(slots, number, places) for number, places in groups.items()]
+        number, member = slots.places[index]
+        groups.setdefault(number, []).append(member)
+    return [GroupReader(slots, number, members) for number, members in groups.items()]
 
 
-def splitter(places: Sequence[int]) -> Callable[[list[Finished]], tuple[list[Any], list[str]]]:
-    """A function that parts the results at these places into values and states."""
+def splitter(indexes: Sequence[int]) -> Callable[[list[Finished]], tuple[list[Any], list[str]]]:
+    """Returns a function that splits the results at the given indexes into values and states."""
     if native is not None:
-        chosen = tuple(places)
-        return lambda results: native.split(results, chosen)
+        selection = tuple(indexes)
+        return lambda results: native.split(results, selection)
 
     def split(results: list[Finished]) -> tuple[list[Any], list[str]]:
-        chosen = [results[place] for place in places]
-        return [value for value, _ in chosen], [state for _, state in chosen]
+        selection = [results[index] for index in indexes]
+        return [value for value, _ in selection], [state for _, state in selection]
 
     return split

@@ -1,9 +1,9 @@
-"""Cells and positions in Cassandra: their keys, their bytes and their timestamps.
+"""Keys, encoding and write timestamps of cells and positions in Cassandra.
 
-Of two writes, Cassandra keeps the one with the greater timestamp. It keeps the mark of a removed
-cell for as long as it may have older data of the same entity. So the timestamps of a head rise with
-the offsets in the log, in whatever order writes arrive, and all of them are close to the time of
-the write. For this, a part's name ends with the time that its timestamps are counted from.
+In Cassandra the write with the highest timestamp wins, and a tombstone is retained while older data
+for the same entity may exist. A head's timestamps therefore increase with the log offset,
+regardless of the order in which writes arrive, and stay close to the time of the write. To allow
+both, a part's name ends with the base time for its timestamps.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ _MARGIN = 1 << 28  # µs: four minutes, or 16 million events
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """A head's position, and how far its timestamp is after the first one for its offset.
+    """A head's position as stored in Cassandra.
 
-    Each position has a timestamp of its own, however often one is written at the same offset. After
-    some 65,000 times the timestamps reach into those of the next offset, which then follow them.
-    ``again`` is -1 if nothing was written yet.
+    ``again`` counts rewrites at the same offset, so that each write has a unique timestamp; it is
+    -1 before the first write. After about 65,000 rewrites the timestamps overflow into the next
+    offset's range, and that offset continues from there.
 
-    ``behind`` names data centres that lack part of the head, each with the position up to which it
-    has everything (None if it has nothing).
+    ``behind`` lists the data centers that missed part of the head, each with the last position at
+    which its copy is complete (None if there is none).
     """
 
     head: Head
@@ -57,7 +57,7 @@ class Kept:
 
     @property
     def order(self) -> tuple[int, int]:
-        """A sort key: the later of two writes has the greater one."""
+        """A sort key that orders writes from earliest to latest."""
         return self.head.offset, self.again
 
     def followed_by(self, head: Head) -> Kept:
@@ -66,12 +66,12 @@ class Kept:
             raise BadInput(
                 f"the offset {head.offset} is out of range", f"Use an offset below {_OFFSETS}."
             )
-        first = head.offset * _OFFSET_STEP
-        again = max(self.timestamp + 1, first) - first
-        return Kept(head, min(again, _MOST_AGAIN), self.behind)
+        base = head.offset * _OFFSET_STEP
+        rewrites = max(self.timestamp + 1, base) - base
+        return Kept(head, min(rewrites, _MOST_AGAIN), self.behind)
 
     def at(self, data_centre: str) -> Head | None:
-        """The head's position in one data centre; None if nothing there is reliable."""
+        """The head's position in one data center; None if nothing there is reliable."""
         head = self.head if self.again >= 0 else None
         return dict(self.behind).get(data_centre, head) if self.behind else head
 
@@ -88,23 +88,23 @@ def entity_of(key: bytes) -> bytes:
     return b"h" + hashlib.sha256(key).digest()
 
 
-def packed_position(kept: Kept) -> bytes:
-    """A position as it is stored."""
-    behind = [[name, None if h is None else pack_head(h).hex()] for name, h in kept.behind]
+def packed_position(position: Kept) -> bytes:
+    """Encodes a position with a checksum."""
+    behind = [[name, None if h is None else pack_head(h).hex()] for name, h in position.behind]
     rest = orjson.dumps(behind) if behind else b""
-    return sealed_cell(_POSITION, pack_head(kept.head) + _AGAIN.pack(kept.again) + rest)
+    return sealed_cell(_POSITION, pack_head(position.head) + _AGAIN.pack(position.again) + rest)
 
 
 def opened_position(raw: bytes, view: str) -> Kept:
-    """The position from its stored bytes. Raises DamagedData if they are not what was written."""
-    whole = opened_cell(_POSITION, raw, f"a head of {view}")
-    (again,) = _AGAIN.unpack_from(whole, HEAD_BYTES)
-    rest = whole[HEAD_BYTES + _AGAIN.size :]
+    """Decodes a stored position. Raises DamagedData if the checksum does not match."""
+    payload = opened_cell(_POSITION, raw, f"a head of {view}")
+    (again,) = _AGAIN.unpack_from(payload, HEAD_BYTES)
+    rest = payload[HEAD_BYTES + _AGAIN.size :]
     behind = [
         (name, None if head is None else unpack_head(bytes.fromhex(head)))
         for name, head in (orjson.loads(rest) if rest else ())
     ]
-    return Kept(unpack_head(whole[:HEAD_BYTES]), again, tuple(behind))
+    return Kept(unpack_head(payload[:HEAD_BYTES]), again, tuple(behind))
 
 
 def packed_head_cell(key: bytes, cell: bytes, head: Head) -> bytes:
@@ -112,10 +112,10 @@ def packed_head_cell(key: bytes, cell: bytes, head: Head) -> bytes:
     return sealed_cell(key, pack_head(head) + cell)
 
 
-def opened_head_cell(key: bytes, raw: bytes, what: str) -> tuple[Head, bytes]:
+def opened_head_cell(key: bytes, raw: bytes, description: str) -> tuple[Head, bytes]:
     """The position that a cell was written at, and the cell. Raises DamagedData."""
-    whole = opened_cell(key, raw, what)
-    return unpack_head(whole[:HEAD_BYTES]), whole[HEAD_BYTES:]
+    payload = opened_cell(key, raw, description)
+    return unpack_head(payload[:HEAD_BYTES]), payload[HEAD_BYTES:]
 
 
 def new_tail(now: int) -> str:
@@ -128,19 +128,19 @@ def new_head(partition: int, offset: int, now: int) -> str:
     return _named(f"head.{partition}", now - offset * _STEP)
 
 
-def head_timestamp(name: str, kept: Kept) -> int:
+def head_timestamp(name: str, position: Kept) -> int:
     """The timestamp of a head's cells that are written at a position."""
     start = _start(name)
     if start is None:  # a head of release 0.1, which counted from 1970
-        return kept.head.offset * _OLD_STEP + min(kept.again, _OLD_STEP - 1)
-    return start + kept.head.offset * _STEP + min(kept.again, _STEP - 1)
+        return position.head.offset * _OLD_STEP + min(position.again, _OLD_STEP - 1)
+    return start + position.head.offset * _STEP + min(position.again, _STEP - 1)
 
 
 def removal_timestamp(name: str, last: Kept, now: int) -> int:
-    """A timestamp after all cells of a part, also after those whose writes still arrive.
+    """Returns a deletion timestamp that is later than all of a part's writes, even in-flight ones.
 
-    It is hardly greater than theirs: data of later versions must not seem to be older. ``last`` is
-    the position of a head.
+    The margin is small, so that data from later versions does not appear older than the tombstones.
+    ``last`` is the head's last position.
     """
     start = _start(name)
     if start is None:

@@ -26,26 +26,26 @@ from tondo.features.online.cassandra import schema
 from tondo.features.system.files import read_password
 
 EVERYWHERE = "every data centre"
-"""The place of writes that a quorum of each data centre must acknowledge."""
+"""The target for writes that a quorum in every data center must acknowledge."""
 
 SILENT_S = 5.0
-"""How long a data centre that did not answer is asked last, in seconds."""
+"""Seconds for which an unresponsive data center is tried last."""
 CONCURRENCY = 64
-"""The most concurrent statements of one call."""
+"""The maximum number of concurrent statements per call."""
 _FEW = 16
 _PROTOCOL = 5  # Cassandra 4.0 and later
 _WRITE_TRIES = 3
 _RECONNECT_S = 1.0
 _PAUSE_S = 0.05
-_CHECK_NODES = "Check that its nodes are up, reachable, and in the data centre of the settings."
-_SPECULATE_AFTER = 0.25  # the share of the deadline after which a second coordinator is asked
+_CHECK_NODES = "Check that the Cassandra nodes are reachable and in the configured data center."
+_SPECULATE_AFTER = 0.25  # fraction of the deadline before a second coordinator is tried
 _ERRORS = (DriverException, ErrorMessage, NoHostAvailable, ConnectionException, ConnectionBusy)
 Row = tuple[Any, ...]
 T = TypeVar("T")
 
 
 class DataCentres:
-    """The data centre of this installation, then the others that keep copies, in order."""
+    """Tracks the health and failover order of the local and remote data centers."""
 
     def __init__(self, home: str, others: Sequence[str], writes_fail_over: bool) -> None:
         self.home = home
@@ -54,37 +54,37 @@ class DataCentres:
         self._silent: dict[str, float] = {}
 
     def to_read(self) -> tuple[str, ...]:
-        """The data centres to read from, in order."""
+        """The data centers to read from, in order."""
         return tuple(sorted(self.all, key=self.was_silent)) if self._silent else self.all
 
     def to_write(self) -> tuple[str, ...]:
-        """The data centres that may acknowledge a write, in order."""
+        """The data centers that may acknowledge a write, in order."""
         return self.to_read() if self._writes_fail_over else (self.home,)
 
     def all_answer(self) -> bool:
-        """Whether a write to all data centres at once is likely to succeed."""
+        """Whether a write to all data centers at once is likely to succeed."""
         return len(self.all) > 1 and not any(map(self.was_silent, (*self.all, EVERYWHERE)))
 
     def heard(self, name: str, answered: bool) -> None:
-        """Records whether a data centre answered."""
+        """Records whether a data center responded."""
         if not answered:
             self._silent[name] = time.monotonic()
         elif name in self._silent:
             self._silent.pop(name, None)
 
     def was_silent(self, name: str) -> bool:
-        """Whether a data centre did not answer within the last ``SILENT_S``."""
+        """Whether a data center failed to respond within the cooldown period."""
         return time.monotonic() - self._silent.get(name, -SILENT_S) < SILENT_S
 
 
 @dataclass(frozen=True, slots=True)
 class CassandraOptions:
-    """The address of Cassandra, its data centres and its deadline.
+    """Connection settings for Cassandra.
 
-    ``data_centre`` is the one whose nodes are asked and whose quorum counts. ``replication`` is the
-    number of copies in each data centre, if the keyspace has to be created. ``deadline_s`` limits
-    each statement, in seconds. ``other_data_centres`` keep copies too. They are asked if this one
-    does not answer, and may then acknowledge writes if ``writes_fail_over``.
+    ``data_centre`` is the local data center, which serves queries and provides the quorum.
+    ``replication`` is the replication factor per data center, used if the keyspace has to be
+    created. ``deadline_s`` is the timeout per statement, in seconds. ``other_data_centres`` also
+    hold replicas. Reads fail over to them, and so do writes if ``writes_fail_over`` is set.
     """
 
     contact_points: tuple[str, ...]
@@ -117,14 +117,14 @@ class Database:
     """A session with the tables that the store needs, opened by the first statement.
 
     Threads may share it, processes may not. Statements are prepared, and run at the LOCAL_QUORUM of
-    the data centre that is asked. Several data centres share the deadline equally. The keyspace and
+    the data center being queried. Several data centers share the deadline equally. The keyspace and
     its tables are created if they are missing. Raises Unavailable for all errors of the driver.
     """
 
     def __init__(self, options: CassandraOptions) -> None:
         if Cluster.connection_class is not LibevConnection:
             raise Unavailable(
-                "the Cassandra driver runs without its libev event loop",
+                "the Cassandra driver is running without its libev event loop",
                 "Install the driver from its wheel; do not import gevent or eventlet.",
             )
         self.data_centres = DataCentres(
@@ -144,15 +144,15 @@ class Database:
         self._failed = -math.inf  # the time of the last failure, by the monotonic clock
 
     def rows(self, statement: Statement, values: Row) -> list[Row]:
-        """All rows of one statement, from the first data centre that answers."""
+        """Runs a statement in the first data center that responds, and returns its rows."""
         return self.many(statement, [values])[0]
 
     def many(self, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
-        """The rows of one statement for each of the values, in order. Raises Unavailable."""
+        """Runs a statement once per parameter tuple and returns its rows. Raises Unavailable."""
         return first_answer(self.data_centres.to_read(), lambda n: self.at(n, statement, values))
 
     def at(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
-        """As ``many``, but in one data centre, or EVERYWHERE for a write."""
+        """Runs a statement once per parameter tuple in one data center, or writes EVERYWHERE."""
         try:
             with answers():
                 rows = self._repeated(name, statement, values)
@@ -165,7 +165,7 @@ class Database:
     def each(
         self, names: Sequence[str], statement: Statement, values: Sequence[Row]
     ) -> dict[str, list[list[Row]]]:
-        """The answers of those data centres that answer. Raises Unavailable if none does."""
+        """Returns the results from every responding data center. Raises Unavailable if all fail."""
         rows: dict[str, list[list[Row]]] = {}
         for name in names:
             if rows and self.data_centres.was_silent(name):
@@ -178,10 +178,10 @@ class Database:
         return rows
 
     def _repeated(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
-        """Runs a statement, until the deadline if a node that has just started lacks the tables.
+        """Runs a statement, retrying until the deadline while a new node is missing the tables.
 
-        A lightweight transaction may be repeated although it was applied. It then finds another
-        state than it expects, and its caller looks what the replicas have agreed on.
+        A lightweight transaction may be retried after it was applied. Its condition then fails, and
+        the caller rereads the committed state.
         """
         end = time.monotonic() + self._share_s
         while True:
@@ -192,22 +192,27 @@ class Database:
                     raise
             threading.Event().wait(_PAUSE_S)
 
-    def _executed(self, profile: str, ready: Any, values: Sequence[Row]) -> list[list[Row]]:
+    def _executed(
+        self, profile: str, prepared_statement: Any, values: Sequence[Row]
+    ) -> list[list[Row]]:
         session = self.session
         if len(values) <= _FEW:
-            # The driver's concurrent execution costs more than so few statements do.
-            futures = [session.execute_async(ready, v, execution_profile=profile) for v in values]
+            # For so few statements, the driver's concurrency helper is not worth its overhead.
+            futures = [
+                session.execute_async(prepared_statement, v, execution_profile=profile)
+                for v in values
+            ]
             return [list(each.result()) for each in futures]
         results = execute_concurrent_with_args(
-            session, ready, values, concurrency=CONCURRENCY, execution_profile=profile
+            session, prepared_statement, values, concurrency=CONCURRENCY, execution_profile=profile
         )
         return [list(result.result_or_exc) for result in results]
 
     def write(self, statement: Statement, values: Sequence[Row]) -> frozenset[str]:
-        """Writes each of the values and returns the data centres in which a quorum has them all.
+        """Writes rows and returns the data centers in which a quorum acknowledged all of them.
 
-        The others get them later. If some writes fail, all are repeated, because they are
-        idempotent.
+        The other data centers receive the rows later. Writes are idempotent, so all are retried if
+        any fails.
         """
         if self.can_write_everywhere():
             with contextlib.suppress(Unavailable):
@@ -221,7 +226,7 @@ class Database:
         return first_answer(self.data_centres.to_write() * _WRITE_TRIES, write)
 
     def can_write_everywhere(self) -> bool:
-        """Whether there are several data centres and none is known to be down."""
+        """Whether there are several data centers and none is known to be down."""
         if not self.data_centres.all_answer():
             return False
         hosts = self._opened.cluster.metadata.all_hosts() if self._opened else ()
@@ -229,7 +234,7 @@ class Database:
         return down <= {host.datacenter for host in hosts if host.is_up}
 
     def write_everywhere(self, statement: Statement, values: Sequence[Row]) -> None:
-        """Writes each of the values to every data centre. Raises Unavailable if one fails."""
+        """Writes each of the values to every data center. Raises Unavailable if one fails."""
         names = (EVERYWHERE if self.data_centres.all[1:] else self.data_centres.home,)
         first_answer(names * _WRITE_TRIES, lambda name: self.at(name, statement, values))
 
@@ -237,44 +242,44 @@ class Database:
     def session(self) -> Any:
         """The driver's session. Raises the driver's own errors."""
         if self._opened is None:
-            began = time.monotonic()
+            started_at = time.monotonic()
             with self._lock:
                 if self._opened is None:
-                    self._opened = self._connected(began)
+                    self._opened = self._connected(started_at)
         return self._opened
 
     def grace_s(self) -> int:
         """How long Cassandra keeps tombstones, in seconds."""
         with answers():
-            known = self.session.cluster.metadata.keyspaces[self._keyspace]
-            return int(max(table.options["gc_grace_seconds"] for table in known.tables.values()))
+            keyspace = self.session.cluster.metadata.keyspaces[self._keyspace]
+            return int(max(table.options["gc_grace_seconds"] for table in keyspace.tables.values()))
 
     def close(self) -> None:
-        """Ends the session and its threads."""
+        """Closes the session and stops its threads."""
         if self._opened is not None:
             self._opened.cluster.shutdown()
 
     def _ready(self, statement: Statement) -> Any:
-        ready = self._prepared.get(statement)
-        if ready is None:
-            ready = self.session.prepare(statement.cql.format(keyspace=self._keyspace))
-            ready.is_idempotent = statement.idempotent
+        prepared_statement = self._prepared.get(statement)
+        if prepared_statement is None:
+            prepared_statement = self.session.prepare(statement.cql.format(keyspace=self._keyspace))
+            prepared_statement.is_idempotent = statement.idempotent
             if statement.serial:
-                ready.consistency_level = ConsistencyLevel.LOCAL_SERIAL
-            self._prepared[statement] = ready
-        return ready
+                prepared_statement.consistency_level = ConsistencyLevel.LOCAL_SERIAL
+            self._prepared[statement] = prepared_statement
+        return prepared_statement
 
     def _profiles(self) -> dict[Any, Any]:
-        """A profile for each data centre; the driver's own queries may go to any node."""
+        """A profile for each data center; the driver's own queries may go to any node."""
         names = self.data_centres.all
         profiles = {n: _profile(n, ConsistencyLevel.LOCAL_QUORUM, self._share_s) for n in names}
         profiles[EVERYWHERE] = _profile(names[0], ConsistencyLevel.EACH_QUORUM, self._share_s)
         any_node = ExecutionProfile(load_balancing_policy=policies.RoundRobinPolicy())
         return {EXEC_PROFILE_DEFAULT: any_node if names[1:] else profiles[names[0]], **profiles}
 
-    def _connected(self, began: float) -> Any:
+    def _connected(self, started_at: float) -> Any:
         """A new session; threads that waited for a failed attempt do not repeat it."""
-        if self._failed > began:
+        if self._failed > started_at:
             raise Unavailable("Cassandra cannot be reached", _CHECK_NODES)
         options = self._options
         cluster = Cluster(
@@ -290,7 +295,7 @@ class Database:
                 _RECONNECT_S, max_attempts=None
             ),
             control_connection_timeout=options.deadline_s,
-            prepare_on_all_hosts=False,  # each host that does not answer would cost a deadline
+            prepare_on_all_hosts=False,  # each unresponsive host would cost a timeout
         )
         try:
             session = cluster.connect()
@@ -309,12 +314,12 @@ class Database:
         return session
 
 
-def first_answer(names: Sequence[str], ask: Callable[[str], T]) -> T:
-    """The first answer of these data centres. Raises the last one's Unavailable if none answers."""
+def first_answer(names: Sequence[str], query: Callable[[str], T]) -> T:
+    """Tries each data center until one succeeds. Raises the last Unavailable if all fail."""
     for name in names[:-1]:
         with contextlib.suppress(Unavailable):
-            return ask(name)
-    return ask(names[-1])
+            return query(name)
+    return query(names[-1])
 
 
 def _profile(name: str, consistency: int, deadline_s: float) -> Any:
@@ -339,7 +344,7 @@ def _tls(options: CassandraOptions) -> ssl.SSLContext | None:
         return ssl.create_default_context(cafile=options.ca_file)
     except OSError as error:
         raise BadInput(
-            f"the certificate authority of Cassandra cannot be read: {error}",
+            f"cannot read the Cassandra CA certificate: {error}",
             "Use a file in PEM format.",
         ) from None
 
@@ -350,8 +355,8 @@ def answers() -> Iterator[None]:
     try:
         yield
     except _ERRORS as error:
-        what = f"Cassandra cannot answer: {type(error).__name__}: {error}"
-        raise Unavailable(what, _hint(error)) from error
+        message = f"Cassandra request failed: {type(error).__name__}: {error}"
+        raise Unavailable(message, _hint(error)) from error
 
 
 def _hint(error: Exception) -> str:
@@ -359,4 +364,4 @@ def _hint(error: Exception) -> str:
         return _CHECK_NODES
     if schema.lacks_tables(error):
         return schema.COMPARE_SCHEMAS
-    return "Run `nodetool status` to check that enough replicas of the data centre are up."
+    return "Run `nodetool status` to check that enough replicas in the data center are up."

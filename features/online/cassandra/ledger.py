@@ -41,7 +41,7 @@ class Part:
 class Ledger:
     """A view's versions, the tails that are being written, and the parts to remove.
 
-    ``lacking`` has pairs of a data centre and a tail that is incomplete there.
+    ``lacking`` has pairs of a data center and a tail that is incomplete there.
     """
 
     entries: Entries = ()
@@ -50,7 +50,7 @@ class Ledger:
     lacking: tuple[tuple[str, str], ...] = ()
 
     def whole_in(self, data_centre: str) -> Entries:
-        """The published versions with a complete tail in a data centre, the current one first."""
+        """The published versions with a complete tail in a data center, the current one first."""
         missed = {tail for name, tail in self.lacking if name == data_centre}
         return tuple(
             e for e in self.entries if e.published and e.tail and e.tail.name not in missed
@@ -58,8 +58,8 @@ class Ledger:
 
     def parts(self) -> list[Part]:
         """All parts of a view; those to remove are last."""
-        named = [Part(number, name, 0) for number, name in _parts(self.entries)]
-        return [*named, *self.building, *self.garbage]
+        live_parts = [Part(number, name, 0) for number, name in _parts(self.entries)]
+        return [*live_parts, *self.building, *self.garbage]
 
     def with_new_tail(self, tail: Part) -> Ledger:
         """The ledger with a tail that is being written, and with abandoned tails as garbage."""
@@ -73,16 +73,16 @@ class Ledger:
     def with_complete_tail(
         self, version: Version, tail: Part, cells: int, now: int, lacking: Collection[str] = ()
     ) -> Ledger:
-        """The ledger with a complete tail, of which the ``lacking`` data centres miss a part.
+        """Returns the ledger with a finished tail, incomplete in the ``lacking`` data centers.
 
-        Raises Conflict if the tail was taken for abandoned meanwhile.
+        Raises Conflict if the tail was marked as abandoned in the meantime.
         """
         file = TailFile(tail.name, cells, 0)
         if entry_of(self.entries, version).tail == file:
             return self
         if tail not in self.building:
             raise Conflict(
-                f"writing the tail of {version.view} took longer than a day and was given up",
+                f"writing the tail of {version.view} took longer than a day and was abandoned",
                 "Materialize the view again.",
             )
         building = tuple(part for part in self.building if part != tail)
@@ -98,14 +98,16 @@ class Ledger:
         return replace(self, building=building, garbage=(*self.garbage, replace(tail, since=now)))
 
     def with_entries(self, entries: Entries, now: int) -> Ledger:
-        """The ledger with other versions; parts that these do not have are garbage."""
-        kept = set(_parts(entries))
-        gone = (Part(n, name, now) for n, name in _parts(self.entries) if (n, name) not in kept)
-        names = {name for _, name in kept}
+        """Returns the ledger with new versions; unreferenced parts become garbage."""
+        live_parts = set(_parts(entries))
+        obsolete_parts = (
+            Part(n, name, now) for n, name in _parts(self.entries) if (n, name) not in live_parts
+        )
+        names = {name for _, name in live_parts}
         return replace(
             self,
             entries=entries,
-            garbage=(*self.garbage, *gone),
+            garbage=(*self.garbage, *obsolete_parts),
             lacking=tuple(pair for pair in self.lacking if pair[1] in names),
         )
 
@@ -122,12 +124,12 @@ def packed(view: str, ledger: Ledger) -> bytes:
 
 
 def opened(view: str, raw: bytes) -> Ledger:
-    """The ledger from its bytes. Raises DamagedData if they are not what was written."""
-    whole = opened_cell(view.encode(), raw, f"the list of versions of {view}")
-    end = 4 + int.from_bytes(whole[:4], "big")
-    building, garbage, *lacking = orjson.loads(whole[end:])
+    """Decodes a ledger. Raises DamagedData if the checksum does not match."""
+    payload = opened_cell(view.encode(), raw, f"the list of versions of {view}")
+    end = 4 + int.from_bytes(payload[:4], "big")
+    building, garbage, *lacking = orjson.loads(payload[end:])
     return Ledger(
-        decode(whole[4:end]),
+        decode(payload[4:end]),
         tuple(Part(**part) for part in building),
         tuple(Part(**part) for part in garbage),
         tuple((name, tail) for name, tail in (lacking[0] if lacking else ())),

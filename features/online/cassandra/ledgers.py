@@ -1,4 +1,4 @@
-"""The ledgers in Cassandra: cached for a moment, and changed by compare-and-set."""
+"""View ledgers in Cassandra, cached briefly and updated by compare-and-set."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _REPLACE = Statement(
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """A ledger, the number of its state (0 if there is none), and when it was read, UTC µs."""
+    """A ledger with its revision number (0 if it is not stored) and read time (UTC µs)."""
 
     ledger: Ledger
     number: int
@@ -51,7 +51,7 @@ class Ledgers:
     def seen(self, views: Iterable[str]) -> dict[str, Seen]:
         """The ledgers of views, from the cache if they are not too old."""
         names, now = list(dict.fromkeys(views)), self._clock.now()
-        # Threads do not wait for each other's answers, because their deadlines would add up.
+        # Threads do not wait for each other's reads, because their deadlines would add up.
         old = [view for view in names if self._is_due(view, now)]
         if old:
             self._look(old)
@@ -66,44 +66,44 @@ class Ledgers:
         return [view for (view,) in self._database.rows(_VIEWS, ())]
 
     def change(self, view: str, change: Callable[[Ledger], Ledger]) -> None:
-        """Replaces a ledger by the result of ``change``, which may be called several times.
+        """Replaces a ledger with the result of ``change``, which may be called several times.
 
-        If an answer is lost, the change may have been made. So every attempt starts from what the
-        replicas have agreed on, and repeating a change does nothing. If several data centres accept
-        writes, the one with the latest ledger is changed, because one that has just come back may
-        have an older one.
+        A change may have been applied even though the response was lost, so every attempt starts
+        from the committed state and ``change`` must be idempotent. If several data centers accept
+        writes, the newest ledger is updated, because a data center that just recovered may be out
+        of date.
         """
         failures = 0
-        for tried in range(_TRIES):
-            self._back_off(tried)
-            name, seen = self._agreed(view)
-            after = change(seen.ledger)
-            if after == seen.ledger:
+        for attempt in range(_TRIES):
+            self._back_off(attempt)
+            name, snapshot = self._agreed(view)
+            after = change(snapshot.ledger)
+            if after == snapshot.ledger:
                 return
             try:
-                if self._swap(name, view, seen.number, packed(view, after)):
-                    self._see(view, Seen(after, seen.number + 1, seen.at))
+                if self._swap(name, view, snapshot.number, packed(view, after)):
+                    self._see(view, Seen(after, snapshot.number + 1, snapshot.at))
                     return
             except Unavailable:
                 failures += 1
                 if failures == _FAILURES:
                     raise
         raise Unavailable(
-            f"the versions of {view} change faster than they can be replaced",
-            "Check which other processes publish it.",
+            f"cannot update the versions of {view}: too many concurrent changes",
+            "Check whether other processes are publishing this view.",
         )
 
-    def _back_off(self, tried: int) -> None:
+    def _back_off(self, attempt: int) -> None:
         """Waits for a random time, longer after each attempt, so that each writer gets its turn."""
-        longest = min(_FIRST_PAUSE_S * 2**tried, _LONGEST_PAUSE_S)
-        if tried:
-            threading.Event().wait(random.uniform(0, longest))
+        max_delay_s = min(_FIRST_PAUSE_S * 2**attempt, _LONGEST_PAUSE_S)
+        if attempt:
+            threading.Event().wait(random.uniform(0, max_delay_s))
 
     def _agreed(self, view: str) -> tuple[str, Seen]:
-        """The data centre with the latest state of a ledger, and that state."""
+        """The data center with the latest state of a ledger, and that state."""
         names, now = self._database.data_centres.to_write(), self._clock.now()
-        answers = self._database.each(names, _READ_AGREED, [(view,)])
-        states = {name: _seen(view, rows, now) for name, (rows,) in answers.items()}
+        results = self._database.each(names, _READ_AGREED, [(view,)])
+        states = {name: _seen(view, rows, now) for name, (rows,) in results.items()}
         latest = max(states, key=lambda name: states[name].number)
         self._see(view, states[latest])
         return latest, states[latest]
@@ -111,40 +111,40 @@ class Ledgers:
     def _swap(self, name: str, view: str, number: int, raw: bytes) -> bool:
         """Replaces the ledger if its state still has this number; returns whether it did.
 
-        If all data centres answer, each of them then has the new state.
+        If all data centers respond, each of them then has the new state.
         """
         is_home = name == self._database.data_centres.home
-        place = EVERYWHERE if is_home and self._database.can_write_everywhere() else name
+        target = EVERYWHERE if is_home and self._database.can_write_everywhere() else name
         if number:
-            (rows,) = self._database.at(place, _REPLACE, [(number + 1, raw, view, number)])
+            (rows,) = self._database.at(target, _REPLACE, [(number + 1, raw, view, number)])
         else:
-            (rows,) = self._database.at(place, _INSERT, [(view, 1, raw)])
+            (rows,) = self._database.at(target, _INSERT, [(view, 1, raw)])
         return bool(rows[0][0])
 
     def _look(self, views: list[str]) -> list[Seen]:
-        """Reads ledgers from one data centre; the first time from all, to find the latest state."""
+        """Reads ledgers from one data center, or on first use from all to find the newest."""
         now, names = self._clock.now(), self._database.data_centres.to_read()
         values = [(view,) for view in views]
         if all(view in self._seen for view in views):
-            answers = [self._database.many(_READ, values)]
+            results = [self._database.many(_READ, values)]
         else:
-            answers = list(self._database.each(names, _READ, values).values())
-        for answer in answers:
-            for view, rows in zip(views, answer, strict=True):
+            results = list(self._database.each(names, _READ, values).values())
+        for result in results:
+            for view, rows in zip(views, result, strict=True):
                 self._see(view, _seen(view, rows, now))
         return [self._seen[view] for view in views]
 
-    def _see(self, view: str, seen: Seen) -> Seen:
+    def _see(self, view: str, snapshot: Seen) -> Seen:
         """Caches a ledger unless a later state is cached; returns the later one."""
         with self._lock:
-            known = self._seen.get(view)
-            if known is None or known.number <= seen.number:
-                self._seen[view] = known = seen
-            return known
+            current = self._seen.get(view)
+            if current is None or current.number <= snapshot.number:
+                self._seen[view] = current = snapshot
+            return current
 
     def _is_due(self, view: str, now: int) -> bool:
-        seen = self._seen.get(view)
-        return seen is None or self._turns.is_due(view, seen.at, now)
+        snapshot = self._seen.get(view)
+        return snapshot is None or self._turns.is_due(view, snapshot.at, now)
 
 
 def _seen(view: str, rows: list[Row], at: int) -> Seen:

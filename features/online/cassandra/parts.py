@@ -41,12 +41,12 @@ _UNLIST = Statement("DELETE FROM {keyspace}.manifests WHERE part = ? AND bucket 
 Place = tuple[str, int, str]
 """The view, the version's number, and the part's name."""
 Behind = tuple[tuple[str, Head | None], ...]
-"""Data centres that lack part of a head, and the position up to which each has everything."""
+"""Data centers that lack part of a head, and the position up to which each has everything."""
 _MOST_CELLS = 50_000
 
 
 class Parts:
-    """The cells of all parts, for one store."""
+    """Reads, writes and deletes the cells of a store's tails and heads."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -54,49 +54,49 @@ class Parts:
         self.backlog = Backlog(database.data_centres.all)
 
     def fill_tail(self, view: str, tail: Part, cells: Iterable[Cell]) -> tuple[int, frozenset[str]]:
-        """Writes the cells of a tail; returns their number, and the data centres that have all.
+        """Writes a tail. Returns the cell count and the data centers with a complete copy.
 
         If a key occurs twice, its last cell counts. Keys out of order cost a read each, to find out
         whether they occurred before. Memory holds one chunk.
         """
-        number, have = 0, frozenset(self._database.data_centres.all)
-        greatest: bytes | None = None
-        for place, chunk in enumerate(in_portions(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
-            before = [] if greatest is None else [key for key in chunk if key <= greatest]
-            number += len(chunk) - self._count(view, tail, before)
-            greatest = max(chunk) if greatest is None else max(greatest, *chunk)
+        count, acked_by = 0, frozenset(self._database.data_centres.all)
+        max_key: bytes | None = None
+        for index, chunk in enumerate(in_portions(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
+            out_of_order = [] if max_key is None else [key for key in chunk if key <= max_key]
+            count += len(chunk) - self._count(view, tail, out_of_order)
+            max_key = max(chunk) if max_key is None else max(max_key, *chunk)
             sealed = {key: sealed_cell(key, cell) for key, cell in chunk.items()}
             entities = {entity_of(key): cell for key, cell in sealed.items()}
             self._enter(tail.name, list(entities))
-            have &= self._put(view, tail, entities, tail.since + place)
-        return number, _complete_copies(have)
+            acked_by &= self._put(view, tail, entities, tail.since + index)
+        return count, _complete_copies(acked_by)
 
     def fill_head(
-        self, view: str, head: Part, cells: Mapping[bytes, bytes], kept: Kept
+        self, view: str, head: Part, cells: Mapping[bytes, bytes], position: Kept
     ) -> tuple[dict[bytes, bytes], frozenset[str]]:
         """Writes cells of a head at a position; stored cells of a later position stay.
 
-        Returns the written cells, including those that a data centre had missed, and the data
+        Returns the written cells, including those that a data center had missed, and the data
         centres that have all of them.
         """
-        new = {entity_of(key): packed_head_cell(key, c, kept.head) for key, c in cells.items()}
-        written = self.backlog.with_owed(head.name, new)
-        timestamp = head_timestamp(head.name, kept)
-        have = frozenset(self._database.data_centres.all)
-        for chunk in in_portions(written.items(), _CHUNK_BYTES, _CHUNK_CELLS):
+        new = {entity_of(key): packed_head_cell(key, c, position.head) for key, c in cells.items()}
+        all_cells = self.backlog.with_owed(head.name, new)
+        timestamp = head_timestamp(head.name, position)
+        acked_by = frozenset(self._database.data_centres.all)
+        for chunk in in_portions(all_cells.items(), _CHUNK_BYTES, _CHUNK_CELLS):
             self._enter_new(head.name, list(chunk))
-            have &= self._put(view, head, chunk, timestamp)
-        return written, _complete_copies(have)
+            acked_by &= self._put(view, head, chunk, timestamp)
+        return all_cells, _complete_copies(acked_by)
 
     def read(
         self, data_centre: str, places: Mapping[bytes, Sequence[Place]]
     ) -> dict[tuple[bytes, str], bytes]:
         """The existing cells by key and part, read with one statement for each entity."""
-        queries = [(entity_of(key), list(of_key)) for key, of_key in places.items()]
-        answers = self._database.at(data_centre, _READ, queries)
+        queries = [(entity_of(key), list(parts)) for key, parts in places.items()]
+        results = self._database.at(data_centre, _READ, queries)
         return {
             (key, part): cell
-            for key, rows in zip(places, answers, strict=True)
+            for key, rows in zip(places, results, strict=True)
             for part, cell in rows
         }
 
@@ -116,20 +116,20 @@ class Parts:
         """
         entities = {entity_of(key) for key in keys}
         queries = [(entity, view, part.number, part.name) for entity in entities]
-        written: dict[Row, int] = {}
+        write_times: dict[Row, int] = {}
         for name in self._database.data_centres.all:
             for row, rows in zip(queries, self._database.at(name, _WRITTEN, queries), strict=True):
                 if rows:
-                    written[row] = max(rows[0][0], written.get(row, 0))
-        cells = [(timestamp, *row) for row, timestamp in written.items()]
+                    write_times[row] = max(rows[0][0], write_times.get(row, 0))
+        cells = [(timestamp, *row) for row, timestamp in write_times.items()]
         self._database.write_everywhere(_REMOVE, cells)
         for bucket in range(_BUCKETS):
-            for chunk, listed in self._database.rows(_LISTS, (part.name, bucket)):
-                left = [entity for entity in listed if entity not in entities]
-                if not left:
+            for chunk, manifest in self._database.rows(_LISTS, (part.name, bucket)):
+                remaining = [entity for entity in manifest if entity not in entities]
+                if not remaining:
                     self._database.write_everywhere(_UNLIST_ONE, [(part.name, bucket, chunk)])
-                elif len(left) < len(listed):
-                    self._database.write_everywhere(_LIST, [(part.name, bucket, chunk, left)])
+                elif len(remaining) < len(manifest):
+                    self._database.write_everywhere(_LIST, [(part.name, bucket, chunk, remaining)])
         self._listed_here -= {(part.name, entity) for entity in entities}
         self.backlog.forget(part.name, entities)
         return len(cells)
@@ -158,27 +158,27 @@ class Parts:
             self._listed_here.update((name, entity) for entity in new)
 
     def _count(self, view: str, tail: Part, keys: list[bytes]) -> int:
-        """How many of the keys the tail already has."""
+        """Counts the keys that are already in the tail."""
         rows = [(entity_of(key), view, tail.number, tail.name) for key in keys]
         return sum(bool(rows_of_key) for rows_of_key in self._database.many(_HAS, rows))
 
 
-def _complete_copies(have: frozenset[str]) -> frozenset[str]:
-    if not have:
+def _complete_copies(acked_by: frozenset[str]) -> frozenset[str]:
+    if not acked_by:
         raise Unavailable(
-            "no data centre has all of the written cells, because each was down for a while",
-            "Repeat the write.",
+            "no data center has all of the written cells, because each was down for a while",
+            "Retry the write.",
         )
-    return have
+    return acked_by
 
 
 class Backlog:
-    """The cells of this process's heads that a data centre has missed, until it has them.
+    """Head cells from this process that some data center has not acknowledged yet.
 
-    A write that only one data centre has acknowledged reaches the others later, but Cassandra does
-    not say when. The missed cells are therefore written again with the next flush. Once a quorum of
-    each data centre has them, none is behind any more. What another process failed to write is not
-    known here; a data centre then stays behind until the next version of the view.
+    Cassandra eventually replicates a write that only one data center acknowledged, but does not
+    report when. The missed cells are therefore rewritten with each flush until a quorum in every
+    data center has them. Cells that another process failed to write are not tracked; in that case
+    the data center stays behind until the view's next version.
     """
 
     def __init__(self, data_centres: Collection[str]) -> None:
@@ -186,27 +186,27 @@ class Backlog:
         self._owed: dict[str, dict[bytes, bytes]] = {}
 
     def with_owed(self, part: str, cells: dict[bytes, bytes]) -> dict[bytes, bytes]:
-        """The cells of a flush, and those of earlier ones that a data centre has missed."""
-        owed = self._owed.get(part)
-        return cells if owed is None else {**owed, **cells}
+        """The cells of a flush, and those of earlier ones that a data center has missed."""
+        pending = self._owed.get(part)
+        return cells if pending is None else {**pending, **cells}
 
     def after(
-        self, part: str, before: Kept, written: Mapping[bytes, bytes], have: Collection[str]
+        self, part: str, before: Kept, cells: Mapping[bytes, bytes], acked_by: Collection[str]
     ) -> Behind:
-        """The data centres that are behind after ``have`` have acknowledged ``written``."""
-        if len(have) == len(self._all) and not before.behind:
+        """Records which data centers acknowledged a flush, and returns those still behind."""
+        if len(acked_by) == len(self._all) and not before.behind:
             self._owed.pop(part, None)
             return ()
-        all_is_known = not before.behind or part in self._owed
+        has_full_backlog = not before.behind or part in self._owed
         previous = None if before.again < 0 else before.head
         behind = dict(before.behind)
         for name in self._all:
-            if name not in have:
+            if name not in acked_by:
                 behind.setdefault(name, previous)
-            elif all_is_known:
+            elif has_full_backlog:
                 behind.pop(name, None)
-        if behind and all_is_known and len(written) <= _MOST_CELLS:
-            self._owed[part] = dict(written)
+        if behind and has_full_backlog and len(cells) <= _MOST_CELLS:
+            self._owed[part] = dict(cells)
         else:
             self._owed.pop(part, None)
         return tuple(sorted(behind.items()))

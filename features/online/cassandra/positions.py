@@ -41,50 +41,50 @@ class Positions:
         """The positions of a view's heads, from the cache if they are not too old."""
         now = self._clock.now()
         old = [part for part in parts if self._is_due(part, now)]
-        # The first time, all are asked: a data centre that has just come back may be behind.
+        # On first use, query every data center: one that just recovered may be behind.
         names = () if self._seen.keys() >= set(old) else self._database.data_centres.to_read()
         new = dict(zip(old, self._look(view, old, names), strict=True)) if old else {}
         return [new.get(part) or self._seen.get(part, (0, NOTHING))[1] for part in parts]
 
     def now(self, view: str, part: str) -> Kept:
-        """A head's current position: the latest one in any data centre."""
+        """A head's current position: the latest one in any data center."""
         return self._look(view, [part], self._database.data_centres.to_write())[0]
 
-    def write(self, part: str, kept: Kept) -> None:
+    def write(self, part: str, position: Kept) -> None:
         """Writes a head's position; an earlier one changes nothing."""
-        self._database.write(_WRITE, [(part, packed_position(kept), kept.timestamp)])
-        self._see(part, kept, self._clock.now())
+        self._database.write(_WRITE, [(part, packed_position(position), position.timestamp)])
+        self._see(part, position, self._clock.now())
 
     def remove(self, part: str) -> None:
-        """Removes a head's position for good."""
+        """Removes a head's position permanently."""
         self._database.write(_REMOVE, [(_REMOVED, part)])
         self._seen.pop(part, None)
 
     def _look(self, view: str, parts: list[str], names: Sequence[str] = ()) -> list[Kept]:
-        """Reads positions from these data centres, or else from the first one that answers."""
+        """Reads positions from these data centers, or else from the first that responds."""
         now = self._clock.now()
         if len(self._seen) > _REMEMBERED:  # most are of removed versions
             self._seen.clear()
         values = [(part,) for part in parts]
         if names:
-            answers = list(self._database.each(names, _READ, values).values())
+            results = list(self._database.each(names, _READ, values).values())
         else:
-            answers = [self._database.many(_READ, values)]
+            results = [self._database.many(_READ, values)]
         latest: dict[str, Kept] = {}
-        for answer in answers:
-            for part, rows in zip(parts, answer, strict=True):
-                kept = opened_position(rows[0][0], view) if rows else NOTHING
-                latest[part] = self._see(part, kept, now)
+        for result in results:
+            for part, rows in zip(parts, result, strict=True):
+                position = opened_position(rows[0][0], view) if rows else NOTHING
+                latest[part] = self._see(part, position, now)
         return [latest[part] for part in parts]
 
-    def _see(self, part: str, kept: Kept, now: int) -> Kept:
+    def _see(self, part: str, position: Kept, now: int) -> Kept:
         with self._lock:
-            known = self._seen.get(part, (0, NOTHING))[1]
-            if kept.order < known.order:
-                kept = known
-            self._seen[part] = now, kept
-            return kept
+            current = self._seen.get(part, (0, NOTHING))[1]
+            if position.order < current.order:
+                position = current
+            self._seen[part] = now, position
+            return position
 
     def _is_due(self, part: str, now: int) -> bool:
-        seen = self._seen.get(part)
-        return seen is None or self._turns.is_due(part, seen[0], now)
+        entry = self._seen.get(part)
+        return entry is None or self._turns.is_due(part, entry[0], now)

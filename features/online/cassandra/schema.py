@@ -31,17 +31,18 @@ TABLES = (
 _STRATEGY = "NetworkTopologyStrategy"
 _NAMES = ("cells", "ledgers", "positions", "manifests")
 COMPARE_SCHEMAS = (
-    "A node that has just started gets the tables from the others. If it takes long, run "
+    "A newly started node needs a moment to receive the schema. If the error persists, run "
     "`nodetool describecluster` to check that all nodes have the same schema."
 )
 _INCOMPATIBLE_SCHEMA = 3  # a RequestFailureReason of Cassandra
 
 
 def checked_keyspace(name: str) -> str:
-    """The name, if it can name a keyspace; else BadInput, because statements contain it."""
+    """Returns a keyspace name if it is safe to interpolate into CQL; otherwise raises BadInput."""
     if not re.fullmatch(r"[a-z][a-z0-9_]{0,47}", name):
         raise BadInput(
-            f"{name!r} cannot name a keyspace", "Use lowercase letters, digits and underscores."
+            f"{name!r} is not a valid keyspace name",
+            "Use lowercase letters, digits and underscores.",
         )
     return name
 
@@ -51,53 +52,53 @@ def create_schema(
 ) -> None:
     """Creates the keyspace and its tables if they are missing.
 
-    Raises BadInput if one of the data centres keeps no copy of an existing keyspace.
+    Raises BadInput if one of the data centers has no replica of an existing keyspace.
     """
-    known = session.cluster.metadata.keyspaces.get(keyspace)
-    if known is None:
+    metadata = session.cluster.metadata.keyspaces.get(keyspace)
+    if metadata is None:
         _until_agreed(session.cluster)
-        known = session.cluster.metadata.keyspaces.get(keyspace)
-    if known is None:
+        metadata = session.cluster.metadata.keyspaces.get(keyspace)
+    if metadata is None:
         copies = dict.fromkeys(data_centres, replication)
         session.execute(
             f"CREATE KEYSPACE IF NOT EXISTS {keyspace} WITH replication = {_replication(copies)}",
             timeout=_SECONDS,
         )
     elif len(data_centres) > 1:
-        _check_copies(keyspace, known.replication_strategy, data_centres, replication)
-    if known is None or not known.tables.keys() >= set(_NAMES):
+        _check_copies(keyspace, metadata.replication_strategy, data_centres, replication)
+    if metadata is None or not metadata.tables.keys() >= set(_NAMES):
         for table in TABLES:
             session.execute(table.format(keyspace=keyspace), timeout=_SECONDS)
 
 
 def _until_agreed(cluster: Any) -> None:
-    """Waits until all nodes know the same tables. Raises Unavailable if that takes too long.
+    """Waits until all nodes agree on the schema. Raises Unavailable on timeout.
 
-    The driver knows no keyspace while they disagree. A node that has just started and does not know
-    the tables yet would create them again.
+    The driver reports no keyspaces while nodes disagree, so without waiting, the tables could be
+    created again on a newly started node.
     """
     try:
         cluster.refresh_schema_metadata()
     except DriverException:
-        raise Unavailable("the nodes of Cassandra have different tables", COMPARE_SCHEMAS) from None
+        raise Unavailable("the Cassandra nodes disagree on the schema", COMPARE_SCHEMAS) from None
 
 
 def _replication(copies: Mapping[str, int]) -> str:
     quoted = {name.replace("'", "''"): number for name, number in copies.items()}
-    each = "".join(f", '{name}': {number:d}" for name, number in quoted.items())
-    return f"{{'class': '{_STRATEGY}'{each}}}"
+    factors = "".join(f", '{name}': {number:d}" for name, number in quoted.items())
+    return f"{{'class': '{_STRATEGY}'{factors}}}"
 
 
 def _check_copies(
     keyspace: str, strategy: Any, data_centres: Sequence[str], replication: int
 ) -> None:
-    """Raises BadInput for a data centre without copies, where every quorum would be empty."""
-    kept = dict(getattr(strategy, "dc_replication_factors", {}))
-    lacking = [name for name in data_centres if not kept.get(name)]
-    if lacking:
-        copies = {**kept, **dict.fromkeys(lacking, replication)}
+    """Raises BadInput for a data center without replicas, where every quorum would be empty."""
+    factors = dict(getattr(strategy, "dc_replication_factors", {}))
+    missing = [name for name in data_centres if not factors.get(name)]
+    if missing:
+        copies = {**factors, **dict.fromkeys(missing, replication)}
         raise BadInput(
-            f"the keyspace {keyspace} has no copy in {', '.join(lacking)}",
+            f"keyspace {keyspace} has no replicas in {', '.join(missing)}",
             f"Run `ALTER KEYSPACE {keyspace} WITH replication = {_replication(copies)}`, then "
             "`nodetool rebuild` there, and materialize every view.",
         )
@@ -109,7 +110,7 @@ def lacks_tables(error: Exception) -> bool:
     A node that was down when the tables were created gets them from the others a few seconds after
     it has started. Until then it refuses every statement on them, also those forwarded to it.
     """
-    if isinstance(error, CoordinationFailure):  # from the nodes that have copies
+    if isinstance(error, CoordinationFailure):  # from the replicas
         return _INCOMPATIBLE_SCHEMA in (error.error_code_map or {}).values()
-    # From the node that was asked. All statements are valid where their table exists.
+    # From the coordinator. All statements are valid where their table exists.
     return isinstance(error, InvalidRequest) and "does not exist" in str(error)

@@ -1,4 +1,4 @@
-"""An online store in Cassandra: as large as its cluster, and available as long as a quorum is.
+"""An online store in Cassandra that scales with the cluster and needs a quorum to be available.
 
 Each entity is one partition, read with one statement. Versions change by compare-and-set on the
 view's ledger; a tail or head counts once the ledger names it. The timestamps of a head's
@@ -47,7 +47,7 @@ class CassandraStore(OnlineStore):
 
     A process sees its own writes at once, and those of others after at most ``life_s``. Each head
     has one writer at a time; if there are two for a while, the higher offset wins. Raises
-    DamagedData for cells that are not what was written.
+    DamagedData for corrupt cells.
     """
 
     def __init__(
@@ -71,12 +71,12 @@ class CassandraStore(OnlineStore):
         tail = Part(version.number, new_tail(now), now)
         ledgers.change(view, lambda ledger: ledger.with_new_tail(tail))
         try:
-            number, have = self._parts.fill_tail(view, tail, cells)
-            lacking = set(self._database.data_centres.all) - have
+            count, acked_by = self._parts.fill_tail(view, tail, cells)
+            incomplete = set(self._database.data_centres.all) - acked_by
             ledgers.change(
                 view,
                 lambda ledger: ledger.with_complete_tail(
-                    version, tail, number, self._clock.now(), lacking
+                    version, tail, count, self._clock.now(), incomplete
                 ),
             )
         except BaseException:
@@ -86,7 +86,7 @@ class CassandraStore(OnlineStore):
                 )
             raise
         self._sweep(view)
-        return number
+        return count
 
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
@@ -102,11 +102,11 @@ class CassandraStore(OnlineStore):
         before = self._positions.now(version.view, name)
         if head.offset < before.head.offset:
             return
-        kept = before.followed_by(head)
+        position = before.followed_by(head)
         part = Part(version.number, name, 0)
-        written, have = self._parts.fill_head(version.view, part, new, kept)
-        behind = self._parts.backlog.after(name, before, written, have)
-        self._positions.write(name, dataclasses.replace(kept, behind=behind))
+        all_cells, acked_by = self._parts.fill_head(version.view, part, new, position)
+        behind = self._parts.backlog.after(name, before, all_cells, acked_by)
+        self._positions.write(name, dataclasses.replace(position, behind=behind))
 
     def publish(self, version: Version) -> None:
         self._ledgers.change(
@@ -121,13 +121,13 @@ class CassandraStore(OnlineStore):
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
         for _ in range(_TRIES):
-            began = self._clock.now()
-            answers = self._answered(entities, at)
+            started_at = self._clock.now()
+            results = self._answered(entities, at)
             # A process that was suspended may have read a version while it was being removed.
-            if not self._grace_us or self._clock.now() - began < self._grace_us // 2:
-                return answers
+            if not self._grace_us or self._clock.now() - started_at < self._grace_us // 2:
+                return results
         raise Unavailable(
-            "a read took several minutes", "Check whether this machine is suspended at times."
+            "a Cassandra read took several minutes", "Check whether this machine was suspended."
         )
 
     def views(self) -> tuple[str, ...]:
@@ -140,26 +140,26 @@ class CassandraStore(OnlineStore):
         This includes dropped versions, and tails that are being written or were never finished.
         """
         erased, ledger = set(keys), self._ledgers.now(view)
-        kept = {part.name for part in Ledger(ledger.entries).parts()}
+        live_parts = {part.name for part in Ledger(ledger.entries).parts()}
         removed = {part.name: self._parts.erase(view, part, erased) for part in ledger.parts()}
-        return sum(cells for name, cells in removed.items() if name in kept)
+        return sum(cells for name, cells in removed.items() if name in live_parts)
 
     def missed(self) -> dict[str, tuple[str, ...]]:
-        """For each data centre, the views that are incomplete there, so that others answer."""
+        """Returns the views that are incomplete in each data center."""
         incomplete: dict[str, list[str]] = {name: [] for name in self._database.data_centres.all}
         for view in self.views():
             ledger = self._ledgers.now(view)
             for name, views in incomplete.items():
                 try:
-                    entry = _entry_at(ledger, _EVER, name, whole=True)
+                    entry = _entry_at(ledger, _EVER, name, strict=True)
                     if entry is not None:
-                        self._moment(entry, name, whole=True)
+                        self._moment(entry, name, strict=True)
                 except Lacking:
                     views.append(view)
         return {name: tuple(views) for name, views in incomplete.items()}
 
     def remains(self) -> tuple[str, ...]:
-        """What Cassandra keeps in its files until they are compacted."""
+        """Describes the erased data that stays in Cassandra's files until compaction."""
         seconds = self._database.grace_s()
         return (
             "Cassandra's files: cells until the next compaction, keys (in tombstones) until the "
@@ -182,36 +182,38 @@ class CassandraStore(OnlineStore):
         self._sweep(version.view)
 
     def _answered(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
-        """Answers of the first data centre that has everything, else of the first that answers."""
+        """Reads from the first data center with complete data, or else the first to respond."""
         names = self._database.data_centres.to_read()
         behind: list[str] = []
         for name in names[:-1]:
             try:
-                return self._read(name, entities, at, whole=True)
+                return self._read(name, entities, at, strict=True)
             except Lacking:
                 behind.append(name)
             except Unavailable:
                 continue
         try:
-            return self._read(names[-1], entities, at, whole=bool(behind))
+            return self._read(names[-1], entities, at, strict=bool(behind))
         except Unavailable:
             if not behind:
                 raise
-        return first_answer(behind, lambda name: self._read(name, entities, at, whole=False))
+        return first_answer(behind, lambda name: self._read(name, entities, at, strict=False))
 
-    def _read(self, name: str, entities: Sequence[EntityKey], at: int, whole: bool) -> list[Found]:
-        """The answers of a data centre. If ``whole``, raises Lacking if something is incomplete."""
-        seen = self._ledgers.seen(view for view, _ in entities)
-        entries = {view: _entry_at(known.ledger, at, name, whole) for view, known in seen.items()}
-        positions = {
-            view: self._moment(entry, name, whole) for view, entry in entries.items() if entry
+    def _read(self, name: str, entities: Sequence[EntityKey], at: int, strict: bool) -> list[Found]:
+        """Reads from one data center. If ``strict``, raises Lacking for incomplete data."""
+        ledgers = self._ledgers.seen(view for view, _ in entities)
+        entries = {
+            view: _entry_at(snapshot.ledger, at, name, strict) for view, snapshot in ledgers.items()
         }
-        places: dict[bytes, list[Place]] = {}
+        positions = {
+            view: self._moment(entry, name, strict) for view, entry in entries.items() if entry
+        }
+        parts_by_key: dict[bytes, list[Place]] = {}
         for view, key in dict.fromkeys(entities):
             entry = entries[view]
             if entry is not None:
-                places.setdefault(key, []).extend(_places(entry))
-        cells = self._parts.read(name, places) if places else {}
+                parts_by_key.setdefault(key, []).extend(_places(entry))
+        cells = self._parts.read(name, parts_by_key) if parts_by_key else {}
         return [
             Found()
             if (entry := entries[view]) is None
@@ -219,22 +221,25 @@ class CassandraStore(OnlineStore):
             for view, key in entities
         ]
 
-    def _moment(self, entry: Entry, data_centre: str, whole: bool) -> list[Head]:
-        """For each partition, the minimum position of a version's head in a data centre."""
+    def _moment(self, entry: Entry, data_centre: str, strict: bool) -> list[Head]:
+        """For each partition, the minimum position of a version's head in a data center."""
         names = [name for name in entry.heads if name is not None]
-        known = dict(zip(names, self._positions.seen(entry.version.view, names), strict=True))
-        if whole and any(data_centre in dict(kept.behind) for kept in known.values()):
+        positions = dict(zip(names, self._positions.seen(entry.version.view, names), strict=True))
+        if strict and any(data_centre in dict(position.behind) for position in positions.values()):
             raise Lacking(data_centre, entry.version.view)
-        never = Head(0, None, entry.version.cut)
+        initial = Head(0, None, entry.version.cut)
         return [
-            never if name is None else known[name].at(data_centre) or never for name in entry.heads
+            initial if name is None else positions[name].at(data_centre) or initial
+            for name in entry.heads
         ]
 
     def _head(self, version: Version, partition: int, offset: int) -> str:
         """The name of a partition's head, created if necessary for a position with this offset."""
-        known = catalog.entry_of(self._ledgers.now(version.view).entries, version).heads[partition]
-        if known is not None:
-            return known
+        existing = catalog.entry_of(self._ledgers.now(version.view).entries, version).heads[
+            partition
+        ]
+        if existing is not None:
+            return existing
         name = new_head(partition, offset, self._clock.now())
 
         def with_new_head(ledger: Ledger) -> Ledger:
@@ -261,26 +266,26 @@ class CassandraStore(OnlineStore):
 
 
 class Lacking(Unavailable):
-    """A data centre answers, but has missed data of a view that another one may have."""
+    """A data center is reachable, but its copy of a view is incomplete."""
 
     def __init__(self, data_centre: str, view: str) -> None:
         super().__init__(
-            f"the data centre {data_centre} has missed a part of {view}",
-            "Materialize the view again: the data centre was down during a write.",
+            f"data center {data_centre} has incomplete data for {view}",
+            "Materialize the view again: the data center was down during a write.",
         )
 
 
-def _entry_at(ledger: Ledger, at: int, data_centre: str, whole: bool) -> Entry | None:
-    """The version that answers for a query time, or the latest that a data centre has before it."""
+def _entry_at(ledger: Ledger, at: int, data_centre: str, strict: bool) -> Entry | None:
+    """Returns the version for a query time, or an earlier one if it is incomplete locally."""
     version = catalog.version_at(catalog.published(ledger.entries), at)
     if version is None:
         return None
     entries = ledger.whole_in(data_centre)
-    there = [entry.version for entry in entries]
-    if version not in there:
-        if whole or not there:
+    available = [entry.version for entry in entries]
+    if version not in available:
+        if strict or not available:
             raise Lacking(data_centre, version.view)
-        version = catalog.version_at(there, at) or version
+        version = catalog.version_at(available, at) or version
     return catalog.entry_of(entries, version)
 
 
@@ -292,20 +297,20 @@ def _places(entry: Entry) -> list[Place]:
 def _found(
     entry: Entry, key: bytes, cells: Mapping[tuple[bytes, str], bytes], positions: Sequence[Head]
 ) -> Found:
-    """One entity's cells, each head's with the position that it was written at or read with."""
-    what = f"a cell of {entry.version.view}"
+    """Decodes an entity's cells. Each head uses the later of its own and its cell's position."""
+    description = f"a cell of {entry.version.view}"
     assert entry.tail is not None, "a version is published with its tail"
     raw = cells.get((key, entry.tail.name))
-    tail = None if raw is None else opened_cell(key, raw, what)
+    tail = None if raw is None else opened_cell(key, raw, description)
     heads: list[bytes | None] = []
-    moments: list[Head] = []
+    head_positions: list[Head] = []
     for name, position in zip(entry.heads, positions, strict=True):
         raw = None if name is None else cells.get((key, name))
         if raw is None:
             heads.append(None)
-            moments.append(position)
+            head_positions.append(position)
             continue
-        written, cell = opened_head_cell(key, raw, what)
+        cell_position, cell = opened_head_cell(key, raw, description)
         heads.append(cell)
-        moments.append(written if written.offset > position.offset else position)
-    return Found(entry.version, tail, tuple(heads), tuple(moments))
+        head_positions.append(cell_position if cell_position.offset > position.offset else position)
+    return Found(entry.version, tail, tuple(heads), tuple(head_positions))

@@ -1,7 +1,7 @@
 """Decides which thread refreshes a cached value.
 
-Many threads find at the same moment that a value is too old, and no thread waits for another one's
-answer. So one of them reads it again a little earlier, while the others still use the old value.
+Threads do not wait for each other's reads, so all of them would refetch an expired value at once.
+To avoid that, one thread refreshes it early while the others still use the cached value.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ _REMEMBERED = 10_000
 
 
 class Turns:
-    """Values live for ``life_us`` µs; in the last quarter, each is due for one reader."""
+    """Selects one reader to refresh each value during the last quarter of its TTL."""
 
     def __init__(self, life_us: int) -> None:
         self._life_us = life_us

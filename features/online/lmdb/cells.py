@@ -24,7 +24,7 @@ Moment = tuple[Version, Get, Sequence[Get | None], tuple[Head, ...]]
 
 @dataclass(slots=True)
 class HeadFile:
-    """One partition's head; ``known`` is the last transaction that was read, and its position."""
+    """One partition's head; ``known`` caches the last transaction id read and its position."""
 
     begin: Callable[[], Any]
     known: tuple[int, Head] = (-1, Head())
@@ -44,7 +44,7 @@ class VersionFiles:
     positions: tuple[Head, ...] = ()
 
     def moment(self) -> Moment:
-        """The version as it is now; it stays readable for as long as the result is kept."""
+        """Opens a snapshot of the version, which stays readable while it is referenced."""
         tail = self.tail().get
         if not self.heads:
             return self.version, tail, (), ()
@@ -56,20 +56,20 @@ class VersionFiles:
                 positions.append(self.never)
                 continue
             txn = head.begin()
-            number, position = head.known
-            if number != txn.id():  # decoding costs more than everything else here
+            txn_id, position = head.known
+            if txn_id != txn.id():  # decoding costs more than everything else here
                 position = position_of(txn)
                 head.known = txn.id(), position
             gets.append(txn.get)
             positions.append(position)
-        known = self.positions
-        if not known or any(map(operator.is_not, positions, known)):
-            known = self.positions = tuple(positions)
-        return self.version, tail, gets, known
+        cached_positions = self.positions
+        if not cached_positions or any(map(operator.is_not, positions, cached_positions)):
+            cached_positions = self.positions = tuple(positions)
+        return self.version, tail, gets, cached_positions
 
 
 def find(moment: Moment, key: bytes) -> Found:
-    """What is known of one entity. Raises DamagedData for a cell that is not what was written."""
+    """Looks up an entity's cells. Raises DamagedData if a cell is corrupt."""
     version, tail, heads, positions = moment
     stored = key if 0 < len(key) < _KEY_BYTES else stored_key(key)
     seed = crc32(key)
@@ -99,7 +99,7 @@ def stored_key(key: bytes) -> bytes:
 
 
 def position_of(txn: Any) -> Head:
-    """A head's position in a transaction. Raises DamagedData if it is not what was written."""
+    """A head's position in a transaction. Raises DamagedData if it is corrupt."""
     raw = txn.get(_POSITION)
     if raw is None or crc32(raw, crc32(_POSITION)) != RESIDUE:
         raise damaged("the position of a head")

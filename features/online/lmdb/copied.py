@@ -1,7 +1,7 @@
-"""Reads a store on a shared file system or an object storage from a copy on the reader's own disk.
+"""Serves a store on a shared file system or in object storage from a copy on local disk.
 
-LMDB maps its files into memory and locks them there, which is not reliable over a network. Copying
-the files and checking their bytes is.
+LMDB relies on memory mapping and file locks, which are unreliable over a network, so the files are
+copied and their checksums verified.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ Stamp = tuple[int, int]
 
 
 class CopiedStore(OnlineReads):
-    """Implements OnlineReads with the copy that ``refresh`` made last; Unavailable without one.
+    """Implements OnlineReads on the latest local copy. Raises Unavailable if there is none yet.
 
     The files of a copy are deleted once they are open, so that they disappear with the process,
-    however it ends.
+    even if it crashes.
     """
 
     def __init__(self, shared: Path | Storage) -> None:
@@ -56,23 +56,23 @@ class CopiedStore(OnlineReads):
             return True
 
     def follow(self, every_s: float) -> None:
-        """Refreshes the copy from a background thread until the process ends."""
+        """Refreshes the copy from a background thread until the process exits."""
 
-        def follows() -> None:
+        def refresh_loop() -> None:
             pause = threading.Event()
             while True:
                 try:
                     self.refresh()
                 except FeatureError as error:
-                    _log.error("%s not copied", self._shared.root, exc_info=error)
+                    _log.error("failed to copy %s", self._shared.root, exc_info=error)
                 pause.wait(every_s)
 
-        threading.Thread(target=follows, name="tondo:copy", daemon=True).start()
+        threading.Thread(target=refresh_loop, name="tondo:copy", daemon=True).start()
 
     def _current(self) -> LmdbStore:
         if self._copy is None:
             raise Unavailable(
-                f"{self._shared.root} was not copied yet", "Check that a snapshot was taken."
+                f"{self._shared.root} has not been copied yet", "Check that a snapshot was taken."
             )
         return self._copy
 
@@ -92,18 +92,20 @@ class CopiedStore(OnlineReads):
 
 
 def share(store: Path, storage: Storage) -> None:
-    """Stores the files of a store for those who copy it."""
-    ours = {name: size for name, size in folder_on_disk(store).sizes().items() if _is_tail(name)}
-    theirs = storage.sizes()
-    for name, size in ours.items():
-        if theirs.get(name) != size:  # a killed upload leaves an empty file on Azure
+    """Uploads a store's files to shared storage, from which ``CopiedStore`` downloads them."""
+    local_sizes = {
+        name: size for name, size in folder_on_disk(store).sizes().items() if _is_tail(name)
+    }
+    remote_sizes = storage.sizes()
+    for name, size in local_sizes.items():
+        if remote_sizes.get(name) != size:  # a killed upload leaves an empty file on Azure
             storage.upload(store / name, name)
     catalog = open_environment(store / _CATALOG)
     with tempfile.TemporaryDirectory(prefix="tondo-outage-") as folder:
         copy = Path(folder) / _CATALOG
         catalog.copy(str(copy))
         storage.replace(_CATALOG, copy.read_bytes())
-    for name in theirs.keys() - ours.keys() - {_CATALOG}:
+    for name in remote_sizes.keys() - local_sizes.keys() - {_CATALOG}:
         storage.remove(name)
 
 

@@ -47,20 +47,20 @@ def build_tail(path: Path, cells: Iterable[Cell]) -> int:
     return _build(path, ((stored_key(key), sealed_cell(key, cell)) for key, cell in cells))
 
 
-def copy_without(environment: Any, path: Path, unwanted: Collection[bytes]) -> None:
+def copy_without(environment: Any, path: Path, excluded_keys: Collection[bytes]) -> None:
     """Copies a file except for some stored keys, and syncs the copy to disk.
 
     LMDB's own compacting copy would copy whole pages, including what was deleted from them.
     """
     with environment.begin(buffers=False) as txn:
-        _build(path, ((key, cell) for key, cell in txn.cursor() if key not in unwanted))
+        _build(path, ((key, cell) for key, cell in txn.cursor() if key not in excluded_keys))
 
 
 def _build(path: Path, rows: Iterable[tuple[bytes, bytes]]) -> int:
     with _open(path, map_size=_TAIL_BYTES, lock=False, sync=False) as environment:
-        for portion in in_portions(rows, _PORTION_BYTES):
+        for batch in in_portions(rows, _PORTION_BYTES):
             # LMDB splits fewer pages if the keys are sorted.
-            while not _added(environment, sorted(portion.items())):
+            while not _added(environment, sorted(batch.items())):
                 environment.set_mapsize(2 * environment.info()["map_size"])
         environment.sync(True)
         sync_folder(path.parent)
@@ -78,21 +78,21 @@ def _added(environment: Any, rows: list[tuple[bytes, bytes]]) -> bool:
 
 
 def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any:
-    """The only environment of a file in this process. Raises FileNotFoundError if it is missing."""
+    """Returns a file's process-wide LMDB environment. Raises FileNotFoundError if it is missing."""
     with _OPENING:
         environment = _ENVIRONMENTS.get(_identity(path)) if path.exists() else None
         if environment is not None:
             return environment
         if not create:
             path.stat()
-        opened = _opened(path, options)
-        if not (create or options.get("readonly") or opened.stat()["entries"]):
+        new_environment = _opened(path, options)
+        if not (create or options.get("readonly") or new_environment.stat()["entries"]):
             # LMDB has created a file that was removed a moment ago: others always have entries.
-            opened.close()
+            new_environment.close()
             remove(path)
             raise _not_there(path)
-        _ENVIRONMENTS[_identity(path)] = opened
-        return opened
+        _ENVIRONMENTS[_identity(path)] = new_environment
+        return new_environment
 
 
 def _opened(path: Path, options: dict[str, Any]) -> Any:
@@ -162,19 +162,20 @@ def checksum_of(path: Path) -> int:
 
 @contextlib.contextmanager
 def answers(what: str) -> Iterator[None]:
-    """Translates errors of LMDB and of the disk."""
+    """Translates LMDB and disk errors into DamagedData or Unavailable."""
     try:
         yield
     except (lmdb.Error, OSError) as error:
         raise translated(what, error) from error
 
 
-def translated(what: str, error: Exception) -> FeatureError:
+def translated(subject: str, error: Exception) -> FeatureError:
     """DamagedData if stored data is missing or unreadable, else Unavailable."""
     if isinstance(error, _DAMAGED):
-        return damaged(what)
+        return damaged(subject)
     if isinstance(error, lmdb.MapFullError):
-        return Unavailable(f"{what} is full: {error}", "Materialize the view more often.")
+        return Unavailable(f"{subject} is full: {error}", "Materialize the view more often.")
     return Unavailable(
-        f"{what} cannot be reached: {error}", "Check that the disk is neither full nor read-only."
+        f"{subject} cannot be reached: {error}",
+        "Check that the disk is neither full nor read-only.",
     )

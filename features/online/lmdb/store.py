@@ -1,10 +1,10 @@
-"""An online store in LMDB files, read in place by every process of the node.
+"""An online store in LMDB files, read in place by every process on the node.
 
-``versions.lmdb`` lists the versions and their files. Each tail and each partition's head is a file
-of its own, whose name is never reused. A file counts once ``versions.lmdb`` names it, so a crash
-leaves only whole versions, and the next write removes the leftovers. Before each read, readers look
-at the number of the last transaction in ``versions.lmdb``, so the next read in every process sees
-what was published.
+``versions.lmdb`` lists the versions and their files. Each tail and each partition's head is a
+separate file, whose name is never reused. A file is committed once ``versions.lmdb`` references it,
+so a crash leaves only complete versions, and the next write removes the leftovers. Readers check
+the latest transaction id of ``versions.lmdb`` before each read, so every process sees a published
+version immediately.
 
 A removed file stays readable in processes that have it open, until their next read closes it.
 """
@@ -65,7 +65,7 @@ class _Serving:
     previous: VersionFiles | None = None
 
     def at(self, at: int) -> VersionFiles:
-        """The version that answers for a query time, UTC µs."""
+        """Returns the files of the version that serves a query time (UTC µs)."""
         current = self.current
         if at >= current.version.cut or catalog.version_at(self.published, at) == current.version:
             return current
@@ -117,10 +117,10 @@ class LmdbStore(OnlineStore):
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         with files.answers(f"the tail of {version.view}"), self._new_file(version) as path:
-            number = files.build_tail(path, cells)
+            count = files.build_tail(path, cells)
             tail = _tail_file(path)
             self._change(version.view, lambda entries: catalog.with_tail(entries, version, tail))
-            return number
+            return count
 
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
@@ -133,7 +133,7 @@ class LmdbStore(OnlineStore):
     def publish(self, version: Version) -> None:
         """Makes a version the current one of its view.
 
-        Raises NotFound if it has no tail, DamagedData if the tail is not what was written.
+        Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
         with files.answers(f"version {version.number} of {version.view}"):
             tail = catalog.entry_of(self._now().of(version.view), version).tail
@@ -162,18 +162,18 @@ class LmdbStore(OnlineStore):
     def open_all(self) -> None:
         """Opens the files of all published versions, so that reads work after they are deleted.
 
-        Raises DamagedData for a tail that is not what was written.
+        Raises DamagedData for a tail that is corrupt.
         """
         for view in self.views():
             with files.answers(f"the versions of {view}"):
                 state = self._now()
                 for version in catalog.published(state.of(view)):
                     tail = catalog.entry_of(state.of(view), version).tail
-                    opened = state.serving.get(view) or self._serve(state, view)
+                    open_view = state.serving.get(view) or self._serve(state, view)
                     assert tail is not None, "a version is published with its tail"
-                    assert opened is not None, "a published version can be served"
+                    assert open_view is not None, "a published version can be served"
                     self._check_tail(tail)
-                    opened.at(version.cut)
+                    open_view.at(version.cut)
 
     def _check_tail(self, tail: TailFile) -> None:
         if files.checksum_of(self._root / tail.name) != tail.checksum:
@@ -196,54 +196,54 @@ class LmdbStore(OnlineStore):
     def erase(self, view: str, keys: Collection[bytes]) -> int:
         """Removes entities from every version of a view; returns the number of removed cells.
 
-        Each file that contains one is replaced by a copy without them. The copies count once
-        ``versions.lmdb`` names them, all in one transaction.
+        Each file that contains one is replaced by a copy without them. A single transaction on
+        ``versions.lmdb`` then switches to all of the copies.
         """
-        stored, removed = frozenset(map(stored_key, keys)), list[int]()
+        stored_keys, removed = frozenset(map(stored_key, keys)), list[int]()
 
-        def without(entry: Entry) -> Entry:
+        def erase_from_entry(entry: Entry) -> Entry:
             heads = tuple(
-                name and self._renewed(self._opened_head(name), name, stored, removed)
+                name and self._renewed(self._opened_head(name), name, stored_keys, removed)
                 for name in entry.heads
             )
             tail = entry.tail
             if tail is not None:
-                name = self._renewed(self._opened_tail(tail), tail.name, stored, removed)
+                name = self._renewed(self._opened_tail(tail), tail.name, stored_keys, removed)
                 tail = tail if name == tail.name else _tail_file(self._root / name)
             return replace(entry, tail=tail, heads=heads)
 
         with files.answers(f"the versions of {view}"):
-            self._change(view, lambda entries: tuple(map(without, entries)))
+            self._change(view, lambda entries: tuple(map(erase_from_entry, entries)))
             self._now()
         return sum(removed)
 
     def _renewed(
-        self, environment: Any, name: str, stored: frozenset[bytes], removed: list[int]
+        self, environment: Any, name: str, stored_keys: frozenset[bytes], removed: list[int]
     ) -> str:
         """The name of a copy without these keys, or of the file itself if it has none of them."""
         with environment.begin() as txn:
-            removed.append(sum(txn.get(key) is not None for key in stored))
+            removed.append(sum(txn.get(key) is not None for key in stored_keys))
         if not removed[-1]:
             return name
         *label, _, kind = name.split(".")
         copy = ".".join([*label, secrets.token_hex(6), kind])
-        files.copy_without(environment, self._root / copy, stored)
+        files.copy_without(environment, self._root / copy, stored_keys)
         return copy
 
     def _read(self, state: _State, entities: Sequence[EntityKey], at: int) -> list[Found]:
         serving = state.serving
-        moments: dict[str, Moment] = {}  # so that a view is of one moment in the whole batch
-        answers = []
+        snapshots: dict[str, Moment] = {}  # one snapshot per view for the whole batch
+        results = []
         for view, key in entities:
-            moment = moments.get(view)
-            if moment is None:
-                opened = serving.get(view) or self._serve(state, view)
-                if opened is None:
-                    answers.append(Found())
+            snapshot = snapshots.get(view)
+            if snapshot is None:
+                open_view = serving.get(view) or self._serve(state, view)
+                if open_view is None:
+                    results.append(Found())
                     continue
-                moment = moments[view] = opened.at(at).moment()
-            answers.append(find(moment, key))
-        return answers
+                snapshot = snapshots[view] = open_view.at(at).moment()
+            results.append(find(snapshot, key))
+        return results
 
     def _serve(self, state: _State, view: str) -> _Serving | None:
         entries = state.of(view)
@@ -289,7 +289,7 @@ class LmdbStore(OnlineStore):
         return state if self._catalog.begin().id() == state.number else self._refresh()
 
     def _refresh(self) -> _State:
-        """Reads the versions again, and closes files that they no longer name."""
+        """Reloads the versions and closes files that are no longer referenced."""
         with self._lock, self._catalog.begin() as txn:
             old = self._state
             if txn.id() == old.number:
@@ -297,8 +297,8 @@ class LmdbStore(OnlineStore):
             raw = dict(txn.cursor())
             entries = {key: new for key in raw if (new := _decoded(old, key, raw[key]))}
             serving = {
-                view: opened
-                for view, opened in list(old.serving.items())
+                view: open_view
+                for view, open_view in list(old.serving.items())
                 if old.raw.get(key := stored_key(view.encode())) == raw.get(key)
             }
             self._state = _State(txn.id(), raw, entries, serving)

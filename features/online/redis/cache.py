@@ -23,7 +23,7 @@ class RedisTier(CacheTier):
     """Implements CacheTier on one Redis, or on the Redis Cluster that it belongs to.
 
     Each call is one round trip to each server that has some of the items. All keys have a prefix.
-    ``cluster`` connects to the whole cluster; without it, the server must be alone.
+    ``cluster`` connects to the whole cluster; without it, the server must be standalone.
     """
 
     def __init__(
@@ -42,18 +42,18 @@ class RedisTier(CacheTier):
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
         values: list[bytes | None] = [None] * len(names)
         with self._answers():
-            for server, places in self._shares(names):
-                keys = [self._prefix + names[place] for place in places]
-                for place, value in zip(places, self._read(server, keys), strict=True):
-                    values[place] = value
+            for server, indexes in self._shares(names):
+                keys = [self._prefix + names[index] for index in indexes]
+                for index, value in zip(indexes, self._read(server, keys), strict=True):
+                    values[index] = value
         return values
 
     def put(self, items: Sequence[Item]) -> None:
         with self._answers():
-            for server, places in self._shares([name for name, _, _ in items]):
+            for server, indexes in self._shares([name for name, _, _ in items]):
                 with server.pipeline(transaction=False) as pipe:
-                    for name, raw, life in (items[place] for place in places):
-                        pipe.set(self._prefix + name, raw, px=max(life // _MILLISECOND, 1))
+                    for name, raw, ttl_us in (items[index] for index in indexes):
+                        pipe.set(self._prefix + name, raw, px=max(ttl_us // _MILLISECOND, 1))
                     pipe.execute()
 
     def clear(self) -> int:
@@ -63,11 +63,11 @@ class RedisTier(CacheTier):
                 name for server in self._servers() for name in keys_below(server, self._prefix)
             ]
             for start in range(0, len(names), _AT_ONCE):
-                some = names[start : start + _AT_ONCE]
-                for server, places in self._shares(some):
+                batch = names[start : start + _AT_ONCE]
+                for server, indexes in self._shares(batch):
                     with server.pipeline(transaction=False) as pipe:
-                        for place in places:
-                            pipe.unlink(self._prefix + some[place])
+                        for index in indexes:
+                            pipe.unlink(self._prefix + batch[index])
                         pipe.execute()
             return len(names)
 
@@ -86,14 +86,14 @@ class RedisTier(CacheTier):
             return list(pipe.execute())
 
     def _shares(self, names: Sequence[bytes]) -> list[tuple[Any, Sequence[int]]]:
-        """Each server that has some of the names, with their places."""
+        """Returns each server with the indexes of the names that it owns."""
         self._find_servers()
         if self._cluster is None:
             return [(self._client, range(len(names)))]
-        shares: dict[Any, list[int]] = defaultdict(list)
-        for place, name in enumerate(names):
-            shares[self._cluster.get_node_from_key(self._prefix + name)].append(place)
-        return [(self._cluster.get_redis_connection(node), each) for node, each in shares.items()]
+        by_node: dict[Any, list[int]] = defaultdict(list)
+        for index, name in enumerate(names):
+            by_node[self._cluster.get_node_from_key(self._prefix + name)].append(index)
+        return [(self._cluster.get_redis_connection(node), each) for node, each in by_node.items()]
 
     def _servers(self) -> list[Any]:
         self._find_servers()
@@ -103,7 +103,7 @@ class RedisTier(CacheTier):
         return [self._cluster.get_redis_connection(node) for node in self._cluster.get_primaries()]
 
     def _find_servers(self) -> None:
-        """Connects to the cluster, if there is one, and asks it again who has what after errors."""
+        """Connects to the cluster, if there is one, and refreshes its slot map after errors."""
         connect = self._connect
         if connect is not None:
             if is_in_cluster(self._client):

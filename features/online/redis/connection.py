@@ -19,10 +19,10 @@ from tondo.features.system.redis_server import tls_hint
 
 @dataclass(frozen=True, slots=True)
 class RedisOptions:
-    """The address of Redis and its deadline.
+    """Connection settings for Redis.
 
-    ``url`` is ``redis://``, ``rediss://`` (TLS) or ``unix://``; the password is in a file of its
-    own. ``deadline_s`` limits each answer, in seconds.
+    ``url`` starts with ``redis://``, ``rediss://`` (TLS) or ``unix://``. The password is read from
+    ``password_file``. ``deadline_s`` is the timeout per response, in seconds.
     """
 
     url: str
@@ -33,7 +33,7 @@ class RedisOptions:
 def connect(options: RedisOptions) -> redis.Redis:
     """A client that connects with its first command; threads may share it.
 
-    It reconnects once if the connection was lost. Commands that took too long are not repeated.
+    It reconnects once if the connection was lost. Commands that time out are not retried.
     Raises BadInput for an invalid URL.
     """
     retry = Retry(NoBackoff(), 1, supported_errors=(redis.ConnectionError,))
@@ -41,12 +41,12 @@ def connect(options: RedisOptions) -> redis.Redis:
         return redis.Redis.from_url(options.url, retry=retry, **_settings(options))
     except ValueError as error:
         raise BadInput(
-            f"the URL of Redis is invalid: {error}", "Use a URL such as redis://HOST:6379/0."
+            f"invalid Redis URL: {error}", "Use a URL such as redis://HOST:6379/0."
         ) from None
 
 
 def connect_cluster(options: RedisOptions) -> RedisCluster:
-    """A client that has asked a server of a Redis Cluster for all others, and repeats nothing."""
+    """Connects to a Redis Cluster, discovering its nodes from one server. Retries are disabled."""
     return RedisCluster.from_url(options.url, retry=Retry(NoBackoff(), 0), **_settings(options))
 
 
@@ -61,7 +61,7 @@ def _settings(options: RedisOptions) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def answers(what: str) -> Iterator[None]:
-    """Translates errors of Redis into Unavailable."""
+    """Translates Redis errors into Unavailable."""
     try:
         yield
     except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
@@ -75,9 +75,9 @@ def _hint(error: Exception) -> str:
     if isinstance(error, redis.AuthenticationError) or message.startswith(("NOAUTH", "NOPERM")):
         return "Set the user and password that Redis expects."
     if message.startswith("OOM") or isinstance(error, redis.OutOfMemoryError):
-        return "Raise the maxmemory of Redis, or drop versions: Redis is full."
+        return "Increase maxmemory or drop old versions: Redis is full."
     if isinstance(error, redis.ReadOnlyError):
-        return "Use the address of the primary: this is a replica."
+        return "Use the primary's address: this server is a read-only replica."
     if message.startswith("MISCONF"):
-        return "Check the disk of Redis: it may be full."
-    return tls_hint(error) or "Check that Redis runs at this address and is reachable from here."
+        return "Check whether the Redis server's disk is full."
+    return tls_hint(error) or "Check that Redis is running and reachable at this address."

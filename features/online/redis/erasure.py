@@ -1,8 +1,7 @@
-"""Erasure of entities from a view's pieces in Redis and from the files of Redis.
+"""Erases entities from a view's data in Redis, including the persistence files.
 
-Cells are removed from tails and heads in one step, together with their counts. Redis then rewrites
-its files. Until it has, a mark records that this is still to be done, in case the erasure is
-interrupted.
+Cells are removed from tails and heads atomically, and the cell counts are updated. Redis then
+rewrites its files. A marker key records the pending rewrite, in case the erasure is interrupted.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ class Erasure:
         self._erase_script = client.register_script(ERASE)
         self._discard_script = client.register_script(DISCARD)
 
-    def planned(self, entries: Entries, keys: Collection[bytes]) -> tuple[Entries, int]:
+    def plan(self, entries: Entries, keys: Collection[bytes]) -> tuple[Entries, int]:
         """A view's entries after the erasure, and the number of cells to remove."""
         if not keys:
             return entries, 0
@@ -42,7 +41,7 @@ class Erasure:
         cells = dict(zip(names, counts, strict=True))
         return tuple(_without(entry, cells) for entry in entries), sum(counts)
 
-    def done(self, view: str, known: Known, after: Entries, keys: Collection[bytes]) -> bool:
+    def apply(self, view: str, known: Known, after: Entries, keys: Collection[bytes]) -> bool:
         """Removes the cells, unless the view's versions have changed; returns whether it did."""
         tails = [entry.tail for entry in after if entry.tail is not None]
         heads = [name for entry in after for name in entry.heads if name is not None]

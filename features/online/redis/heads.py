@@ -1,10 +1,10 @@
-"""Writes to heads in Redis, each visible in one step, however many cells it has.
+"""Atomic writes of any size to heads in Redis.
 
-Redis serves nobody else while it runs a script. So only a small flush is one script. The cells of a
-large one go to a piece of their own, in portions. One step then lays this piece over the head:
-readers prefer its cells, and its position counts. After that its cells are copied into the head, in
-portions too, which readers do not notice, and the piece is removed. If the writer dies, the next
-write finishes this.
+A script blocks all other Redis clients, so only a small flush runs as a single script. A large
+flush is written in batches to a separate piece, which then atomically overlays the head: readers
+prefer its cells and use its position. Its cells are then copied into the head in batches, which
+readers do not notice, and the overlay is removed. If the writer dies, the next write finishes the
+merge.
 """
 
 from __future__ import annotations
@@ -49,21 +49,21 @@ class Heads:
 
     def write(self, version: Version, partition: int, cells: Iterable[Cell], head: Head) -> None:
         """Replaces cells of a head and its position. Raises DamagedData if Redis has lost some."""
-        portions = self._portion.of(cells)
-        first = next(portions, {})
-        second = next(portions, None)
+        batches = self._portion.of(cells)
+        first = next(batches, {})
+        second = next(batches, None)
         if second is None:
             self._write_small(version, partition, first, head)
         else:
-            self._write_large(version, partition, itertools.chain((first, second), portions), head)
+            self._write_large(version, partition, itertools.chain((first, second), batches), head)
 
-    def merged(self, view: str) -> Known:
-        """A view's versions, once every head is one piece, also those of writers that died."""
+    def merge_overlays(self, view: str) -> Known:
+        """Merges all overlays, even those of dead writers, and returns the view's versions."""
         for _ in range(TRIES):
-            known = self._versions.now(view)
-            if pieces(known.entries) == files(known.entries):
-                return known
-            for entry in known.entries:
+            current = self._versions.now(view)
+            if pieces(current.entries) == files(current.entries):
+                return current
+            for entry in current.entries:
                 for partition in range(len(entry.heads)):
                     self._merged(entry.version, partition)
         raise unstable(view)
@@ -73,15 +73,15 @@ class Heads:
     ) -> None:
         view, fields = version.view, [part for pair in cells.items() for part in pair]
         for _ in range(TRIES):
-            known, name = self._merged(version, partition)
+            current, name = self._merged(version, partition)
             if name is None:
                 self._create(version, partition)
                 continue
-            done = self._write_script(
+            status = self._write_script(
                 keys=[self._versions.key(view), self._versions.piece_key(name)],
-                args=[*self._expected(known, name, head), *fields],
+                args=[*self._expected(current, name, head), *fields],
             )
-            if self._is_done(view, name, head, done):
+            if self._is_done(view, name, head, status):
                 return
         raise unstable(view)
 
@@ -89,12 +89,12 @@ class Heads:
         self,
         version: Version,
         partition: int,
-        portions: Iterable[Mapping[bytes, bytes]],
+        batches: Iterable[Mapping[bytes, bytes]],
         head: Head,
     ) -> None:
         new = _new_name()
         try:
-            number = self._versions.fill(new, portions)
+            number = self._versions.fill(new, batches)
             self._cover(version, partition, new, number, head)
         finally:
             with contextlib.suppress(redis.RedisError):  # it expires, or the next write merges it
@@ -107,74 +107,74 @@ class Heads:
         """Lays a complete piece over a head, unless the head's offset is higher."""
         view = version.view
         for _ in range(TRIES):
-            known, name = self._merged(version, partition)
-            both = new if name is None else f"{new} {name}"
-            after = encode(with_head(known.entries, version, partition, both))
-            below = self._versions.piece_key(name or new)
-            done = self._cover_script(
-                keys=[self._versions.key(view), below, self._versions.piece_key(new)],
-                args=[*self._expected(known, name or new, head), after, number],
+            current, name = self._merged(version, partition)
+            layer_names = new if name is None else f"{new} {name}"
+            after = encode(with_head(current.entries, version, partition, layer_names))
+            base = self._versions.piece_key(name or new)
+            status = self._cover_script(
+                keys=[self._versions.key(view), base, self._versions.piece_key(new)],
+                args=[*self._expected(current, name or new, head), after, number],
             )
-            if self._is_done(view, name or new, head, done):
+            if self._is_done(view, name or new, head, status):
                 return
         raise unstable(view)
 
-    def _expected(self, known: Known, name: str, head: Head) -> list[bytes | int]:
-        """The versions, the offset, the minimum offset that the head must have, the position."""
+    def _expected(self, current: Known, name: str, head: Head) -> list[bytes | int]:
+        """Builds the script arguments: versions, offset, minimum stored offset and position."""
         position = sealed_cell(MARK, pack_head(head))
-        return [known.raw or b"", head.offset, self._reached.get(name, 0), position]
+        return [current.raw or b"", head.offset, self._reached.get(name, 0), position]
 
-    def _is_done(self, view: str, name: str, head: Head, done: int) -> bool:
-        """Whether a script had its say; False if the versions had changed before."""
-        if done == LOST:
+    def _is_done(self, view: str, name: str, head: Head, status: int) -> bool:
+        """Checks a script's result. Returns False if the versions changed, to request a retry."""
+        if status == LOST:
             raise damaged(f"a head of {view}")
-        if done == 1:
+        if status == 1:
             self._reached[name] = head.offset
-        return bool(done != STALE)
+        return bool(status != STALE)
 
     def _merged(self, version: Version, partition: int) -> tuple[Known, str | None]:
-        """A view's versions, and the one piece of a head, once nothing lies over it any more."""
+        """Merges any overlay into a head, and returns the view's versions and the head's name."""
         for _ in range(TRIES):
-            known = self._versions.now(version.view)
-            name = entry_of(known.entries, version).heads[partition]
+            current = self._versions.now(version.view)
+            name = entry_of(current.entries, version).heads[partition]
             if name is None or len(layers(name)) == 1:
-                return known, name
-            if self._copied(version.view, known, *layers(name)):
+                return current, name
+            if self._copied(version.view, current, *layers(name)):
                 self._uncover(version, partition, name)
         raise unstable(version.view)
 
-    def _copied(self, view: str, known: Known, over: str, below: str) -> bool:
-        """Copies everything into the lower piece; returns False if the versions have changed."""
-        keys = [self._versions.key(view), *map(self._versions.piece_key, (over, below))]
+    def _copied(self, view: str, current: Known, overlay: str, base: str) -> bool:
+        """Copies an overlay into its head; returns False if the versions have changed."""
+        keys = [self._versions.key(view), *map(self._versions.piece_key, (overlay, base))]
         cursor, cells = b"0", _FIRST_COPIED
         while True:
-            answer = self._merge_script(keys=keys, args=[known.raw or b"", cursor, cells])
-            if answer == STALE:
+            reply = self._merge_script(keys=keys, args=[current.raw or b"", cursor, cells])
+            if reply == STALE:
                 return False
-            cursor, size = answer
+            cursor, size = reply
             if cursor == b"0":
                 return True
-            fitting = cells * self._portion.size // max(size, 1)
-            cells = max(1, min(fitting, 2 * cells, _MOST_COPIED))
+            capacity = cells * self._portion.size // max(size, 1)
+            cells = max(1, min(capacity, 2 * cells, _MOST_COPIED))
 
     def _uncover(self, version: Version, partition: int, name: str) -> None:
-        def uncovered(entries: Entries) -> Entries:
+        def without_overlay(entries: Entries) -> Entries:
             is_same = entry_of(entries, version).heads[partition] == name
             below = layers(name)[-1]
             return with_head(entries, version, partition, below) if is_same else entries
 
-        self._versions.change(version.view, uncovered)
+        self._versions.change(version.view, without_overlay)
 
     def _create(self, version: Version, partition: int) -> None:
         """Creates a head without cells, unless there is one."""
         name = _new_name()
-        never = sealed_cell(MARK, pack_head(Head(0, None, version.cut)))
+        initial = sealed_cell(MARK, pack_head(Head(0, None, version.cut)))
 
         def with_new_head(entries: Entries) -> Entries:
-            is_there = entry_of(entries, version).heads[partition] is not None
-            return entries if is_there else with_head(entries, version, partition, name)
+            exists = entry_of(entries, version).heads[partition] is not None
+            return entries if exists else with_head(entries, version, partition, name)
 
-        self._versions.change(version.view, with_new_head, Piece(HEAD, name, never))
+        self._versions.change(version.view, with_new_head, Piece(HEAD, name, initial))
 
 
 def _new_name() -> str:

@@ -6,13 +6,13 @@ MARK = b"p"
 """The field that every piece has: a tail's number of cells, or a head's position."""
 
 CELL = b"c"
-"""The prefix of an entity's key in the name of its field."""
+"""The prefix of the hash fields that hold cells; the entity key follows it."""
 
 STALE = -1
 """The result if the view's versions have changed: read them again."""
 
 LOST = -2
-"""The result if Redis lost data: it lost its memory, or returned to an older state."""
+"""The result if Redis lost data, by restarting empty or reverting to an older state."""
 
 CHANGE = """
 -- KEYS: the view's versions, the new piece, then the pieces to remove.
@@ -83,8 +83,7 @@ for i = 1, #cells, 1000 do
 end
 return {found[1], size}
 """
-"""Copies some of a piece into the head below it. Returns where to go on (0 at the end), and the
-copied bytes."""
+"""Copies a batch of an overlay into its head. Returns the next cursor and the bytes copied."""
 
 ERASE = """
 -- KEYS: the view's versions, the mark of an erasure, the view's tails, its heads. ARGV: the

@@ -1,13 +1,13 @@
 """An online store in Redis, shared by all nodes, with one round trip for a whole request.
 
-A piece counts once the versions of its view name it, and is removed in the same step as its name,
+A piece is committed once a version references it, and is deleted atomically with that reference,
 so that no search for leftovers is needed. A read fetches the versions, the cells and the positions
 in one transaction, and uses the cells only if the versions are as expected. So versions, cells and
 positions are from the same moment.
 
 Redis must neither evict nor expire these keys (``maxmemory-policy noeviction``), and acknowledged
-writes must survive a crash (``appendonly yes``, ``appendfsync always``). Data that is lost all the
-same is detected as damage, never read as "no events".
+writes must survive a crash (``appendonly yes``, ``appendfsync always``). Data that is lost
+anyway is detected as damage, never read as "no events".
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ _UNPUBLISHED = Found()
 class RedisStore(OnlineStore):
     """Implements OnlineStore for all processes that share a Redis.
 
-    Unfinished tails expire after a day; published data never does. Raises DamagedData for cells
-    that are not what was written.
+    Unfinished tails expire after a day; published data never does. Raises DamagedData for corrupt
+    cells.
     """
 
     def __init__(
@@ -55,17 +55,17 @@ class RedisStore(OnlineStore):
         name = f"{versions.TAIL}:{secrets.token_hex(8)}"
         with answers(f"the tail of {version.view}"):
             try:
-                number = self._versions.fill(name, self._portion.of(cells))
-                tail = TailFile(name, number, 0)
+                count = self._versions.fill(name, self._portion.of(cells))
+                tail = TailFile(name, count, 0)
                 self._versions.change(
                     version.view,
                     lambda entries: catalog.with_tail(entries, version, tail),
-                    Piece(versions.TAIL, name, b"%d" % number),
+                    Piece(versions.TAIL, name, b"%d" % count),
                 )
             except BaseException:
                 self._discard(name, version)
                 raise
-        return number
+        return count
 
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
@@ -81,7 +81,7 @@ class RedisStore(OnlineStore):
     def publish(self, version: Version) -> None:
         """Makes a version the current one of its view.
 
-        Raises NotFound if it has no tail, DamagedData if the tail is not what was written.
+        Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
         with answers(f"version {version.number} of {version.view}"):
             tail = catalog.entry_of(self._versions.now(version.view).entries, version).tail
@@ -101,15 +101,15 @@ class RedisStore(OnlineStore):
         with answers("the online store"):
             for _ in range(versions.TRIES):
                 queries = questions(entities, self._versions.seen, at)
-                answer = self._ask(list(queries.values()))
-                if self._is_current(queries, answer):
-                    return self._found(queries, entities, answer)
+                replies = self._ask(list(queries.values()))
+                if self._is_current(queries, replies):
+                    return self._found(queries, entities, replies)
         raise versions.unstable(entities[0][0])
 
     def views(self) -> tuple[str, ...]:
         with answers("the views of the online store"):
-            known = sorted(key.decode() for key in keys_below(self._client, self._versions.key("")))
-            return tuple(view for view in known if self._versions.now(view).entries)
+            names = sorted(key.decode() for key in keys_below(self._client, self._versions.key("")))
+            return tuple(view for view in names if self._versions.now(view).entries)
 
     def erase(self, view: str, keys: Collection[bytes]) -> int:
         """Removes entities from every version of a view; returns the number of removed cells.
@@ -119,16 +119,16 @@ class RedisStore(OnlineStore):
         erased, cells = set(keys), 0
         with answers(f"the versions of {view}"):
             for _ in range(versions.TRIES):
-                known = self._heads.merged(view)
-                after, planned = self._erasure.planned(known.entries, erased)
-                cells = max(cells, planned)  # an answer may have been lost
-                if not planned or self._erasure.done(view, known, after, erased):
+                current = self._heads.merge_overlays(view)
+                after, count = self._erasure.plan(current.entries, erased)
+                cells = max(cells, count)  # a response may have been lost
+                if not count or self._erasure.apply(view, current, after, erased):
                     self._erasure.finish()
                     return cells
         raise versions.unstable(view)
 
     def remains(self) -> tuple[str, ...]:
-        """The copies that Redis does not write itself."""
+        """Describes the copies that an erasure cannot reach: replicas and backups."""
         return ("replicas and backups of Redis: until they are replaced by new ones",)
 
     def drop(self, version: Version) -> None:
@@ -137,27 +137,27 @@ class RedisStore(OnlineStore):
 
     def _ask(self, queries: list[Question]) -> list[Any]:
         with self._client.pipeline(transaction=True) as pipe:
-            pipe.mget([self._versions.key(question.view) for question in queries])
-            for question in queries:
-                fields = [MARK, *(CELL + key for key in question.keys)]
-                for name in question.pieces:
+            pipe.mget([self._versions.key(query.view) for query in queries])
+            for query in queries:
+                fields = [MARK, *(CELL + key for key in query.keys)]
+                for name in query.pieces:
                     pipe.hmget(self._versions.piece_key(name), fields)
             return pipe.execute()
 
-    def _is_current(self, queries: dict[str, Question], answer: list[Any]) -> bool:
+    def _is_current(self, queries: dict[str, Question], replies: list[Any]) -> bool:
         """Whether the views' versions are the expected ones; records the new ones if not."""
         is_current = True
-        for view, raw in zip(queries, answer[0], strict=True):
+        for view, raw in zip(queries, replies[0], strict=True):
             if raw != queries[view].known.raw:
                 self._versions.see(view, raw)
                 is_current = False
         return is_current
 
     def _found(
-        self, queries: dict[str, Question], entities: Sequence[EntityKey], answer: list[Any]
+        self, queries: dict[str, Question], entities: Sequence[EntityKey], replies: list[Any]
     ) -> list[Found]:
-        rest = iter(answer[1:])
-        by_view = {view: question.found(rest) for view, question in queries.items()}
+        rest = iter(replies[1:])
+        by_view = {view: query.parse(rest) for view, query in queries.items()}
         return [by_view[view][key] for view, key in entities]
 
     def _discard(self, name: str, version: Version) -> None:
@@ -169,7 +169,7 @@ class RedisStore(OnlineStore):
 
 @dataclass(slots=True)
 class Question:
-    """The query for one view: its version, and each key once."""
+    """A query for one view: the version to read and the distinct keys."""
 
     view: str
     known: Known
@@ -182,12 +182,12 @@ class Question:
         names = [] if self.entry is None else catalog.names_of(self.entry)
         return [piece for name in names for piece in versions.layers(name)]
 
-    def found(self, answers: Iterator[list[bytes | None]]) -> dict[bytes, Found]:
-        """What was found, by key; consumes one answer for each piece. Raises DamagedData."""
+    def parse(self, replies: Iterator[list[bytes | None]]) -> dict[bytes, Found]:
+        """Returns the cells by key, consuming one reply per piece. Raises DamagedData."""
         if self.entry is None:
             return dict.fromkeys(self.keys, _UNPUBLISHED)
         entry, version = self.entry, self.entry.version
-        tail = self._cells(next(answers))[1:]
+        tail = self._cells(next(replies))[1:]
         heads: list[Sequence[bytes | None]] = []
         positions: list[Head] = []
         for name in entry.heads:
@@ -195,42 +195,42 @@ class Question:
                 heads.append([None] * len(tail))
                 positions.append(Head(0, None, version.cut))
                 continue
-            mark, *cells = self._cells(next(answers))
+            mark, *cells = self._cells(next(replies))
             positions.append(unpack_head(opened_cell(MARK, mark or b"", f"a head of {self.view}")))
             for _ in versions.layers(name)[1:]:
-                below = self._cells(next(answers))[1:]
-                cells = [b if cell is None else cell for cell, b in zip(cells, below, strict=True)]
+                base = self._cells(next(replies))[1:]
+                cells = [b if cell is None else cell for cell, b in zip(cells, base, strict=True)]
             heads.append(cells)
         by_key = zip(*heads, strict=True) if heads else ((),) * len(tail)
-        moment = tuple(positions)
+        head_positions = tuple(positions)
         return {
-            key: Found(version, cell, tuple(of_key), moment)
-            for key, cell, of_key in zip(self.keys, tail, by_key, strict=True)
+            key: Found(version, cell, tuple(head_cells), head_positions)
+            for key, cell, head_cells in zip(self.keys, tail, by_key, strict=True)
         }
 
-    def _cells(self, answer: list[bytes | None]) -> list[bytes | None]:
-        """The mark of a piece and its cells, checked. A piece without a mark was lost."""
-        mark, *raw = answer
+    def _cells(self, reply: list[bytes | None]) -> list[bytes | None]:
+        """Returns a piece's marker and verified cells. A missing marker means data loss."""
+        mark, *raw = reply
         if not mark:
             raise damaged(f"a version of {self.view}")
-        what = f"a cell of {self.view}"
+        description = f"a cell of {self.view}"
         cells = [
-            None if cell is None else opened_cell(key, cell, what)
+            None if cell is None else opened_cell(key, cell, description)
             for key, cell in zip(self.keys, raw, strict=True)
         ]
         return [mark, *cells]
 
 
 def questions(
-    entities: Sequence[EntityKey], known: Mapping[str, Known], at: int
+    entities: Sequence[EntityKey], cache: Mapping[str, Known], at: int
 ) -> dict[str, Question]:
     """A query for each view, in order of appearance, based on the versions known so far."""
     queries: dict[str, Question] = {}
     for view, key in entities:
         if view not in queries:
-            seen = known.get(view) or Known()
-            version = catalog.version_at(catalog.published(seen.entries), at)
-            entry = None if version is None else catalog.entry_of(seen.entries, version)
-            queries[view] = Question(view, seen, entry)
+            current = cache.get(view) or Known()
+            version = catalog.version_at(catalog.published(current.entries), at)
+            entry = None if version is None else catalog.entry_of(current.entries, version)
+            queries[view] = Question(view, current, entry)
         queries[view].keys[key] = None
     return queries

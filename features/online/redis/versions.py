@@ -20,11 +20,11 @@ from tondo.features.online.sealing import damaged, sealed_cell
 from tondo.features.online.store import Cell, in_portions
 
 TRIES = 50
-"""How often a change starts again because another process has changed the versions."""
+"""The maximum number of attempts when other processes keep changing the versions."""
 
 TAIL, HEAD = "tail", "head"
 UNFINISHED_SECONDS = 86_400
-"""After this time Redis removes a piece that no version names."""
+"""The TTL of a piece that no version references yet."""
 _WRITE_TRIES = 3
 
 
@@ -47,19 +47,19 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class Portion:
-    """How much one command or script may write: other clients of Redis wait meanwhile."""
+    """Limits the size of one write command or script, which blocks other Redis clients."""
 
     cells: int = 2_000
     size: int = 1 << 20
 
     def of(self, cells: Iterable[Cell]) -> Iterator[dict[bytes, bytes]]:
-        """Cells as they are stored, a portion at a time."""
+        """Encodes cells for storage and yields them in batches."""
         rows = ((CELL + key, sealed_cell(key, cell)) for key, cell in cells)
         return in_portions(rows, self.size, self.cells)
 
 
 PORTION = Portion()
-"""What a Redis on a shared core writes within milliseconds."""
+"""The default limits, small enough for Redis on a shared core to write in milliseconds."""
 
 
 class Versions:
@@ -83,44 +83,44 @@ class Versions:
     def now(self, view: str) -> Known:
         """The current versions of a view."""
         raw: Any = self._client.get(self.key(view))
-        known = self.seen.get(view)
-        return known if known is not None and known.raw == raw else self.see(view, raw)
+        current = self.seen.get(view)
+        return current if current is not None and current.raw == raw else self.see(view, raw)
 
     def see(self, view: str, raw: bytes | None) -> Known:
         """Caches a view's versions as they were read."""
-        known = self.seen[view] = Known(raw, decode(raw)) if raw else Known()
-        return known
+        current = self.seen[view] = Known(raw, decode(raw)) if raw else Known()
+        return current
 
     def change(
         self, view: str, change: Callable[[Entries], Entries], new: Piece | None = None
     ) -> None:
         """Replaces a view's versions and pieces; retries if another process changed them."""
         for _ in range(TRIES):
-            known = self.now(view)
-            after = change(known.entries)
-            if after == known.entries:
+            current = self.now(view)
+            after = change(current.entries)
+            if after == current.entries:
                 return
-            gone = sorted(pieces(known.entries) - pieces(after))
-            done = self._changed(view, known, encode(after), new, gone)
-            if done == LOST:
+            obsolete = sorted(pieces(current.entries) - pieces(after))
+            status = self._changed(view, current, encode(after), new, obsolete)
+            if status == LOST:
                 raise damaged(f"the tail of {view}")
-            if done != STALE:
+            if status != STALE:
                 return
         raise unstable(view)
 
     def _changed(
-        self, view: str, known: Known, after: bytes, new: Piece | None, gone: list[str]
+        self, view: str, current: Known, after: bytes, new: Piece | None, obsolete: list[str]
     ) -> int:
         key = self.key(view)
         kind, mark = (new.kind, new.mark) if new else ("", b"")
         created = self.piece_key(new.name) if new else key
-        done = self._change_script(
-            keys=[key, created, *map(self.piece_key, gone)],
-            args=[known.raw or b"", after, kind, mark],
+        status = self._change_script(
+            keys=[key, created, *map(self.piece_key, obsolete)],
+            args=[current.raw or b"", after, kind, mark],
         )
-        return int(done)
+        return int(status)
 
-    def fill(self, name: str, portions: Iterable[Mapping[bytes, bytes]]) -> int:
+    def fill(self, name: str, batches: Iterable[Mapping[bytes, bytes]]) -> int:
         """Writes a new piece and returns its number of cells.
 
         Raises Unavailable if Redis lost some of it.
@@ -131,25 +131,25 @@ class Versions:
             pipe.expire(key, UNFINISHED_SECONDS)
             pipe.execute()
         # A command that is repeated adds no cells, so this is a minimum.
-        added = sum(self._added(key, portion) for portion in portions)
-        number = int(self._count_script(keys=[key], args=[added]))
-        if number == LOST:
+        added = sum(self._added(key, batch) for batch in batches)
+        count = int(self._count_script(keys=[key], args=[added]))
+        if count == LOST:
             raise Unavailable(
-                "Redis lost a part of a version while it was being written",
+                "Redis lost part of a version while it was being written",
                 "Set its maxmemory-policy to noeviction, and try again.",
             )
-        return number
+        return count
 
-    def _added(self, key: bytes, portion: Mapping[bytes, bytes]) -> int:
-        """Writes cells, again if that takes too long: one slow answer must not cost the others."""
+    def _added(self, key: bytes, batch: Mapping[bytes, bytes]) -> int:
+        """Writes a batch, retrying on timeout so that one slow reply does not fail the piece."""
         for _ in range(_WRITE_TRIES - 1):
             with contextlib.suppress(redis.TimeoutError):
-                return self._client.hset(key, mapping=portion)  # type: ignore[arg-type]
-        return self._client.hset(key, mapping=portion)  # type: ignore[arg-type]
+                return self._client.hset(key, mapping=batch)  # type: ignore[arg-type]
+        return self._client.hset(key, mapping=batch)  # type: ignore[arg-type]
 
 
 def layers(name: str) -> list[str]:
-    """The pieces of a tail or head. Of two, the cells of the first replace those of the second."""
+    """Returns the pieces of a tail or head. An overlay comes first and takes precedence."""
     return name.split(" ")
 
 
@@ -159,8 +159,8 @@ def pieces(entries: Iterable[Entry]) -> set[str]:
 
 
 def unstable(view: str) -> Unavailable:
-    """The error for versions that other processes change all the time."""
+    """Returns the error for too many concurrent changes to a view's versions."""
     return Unavailable(
-        f"the versions of {view} change faster than they can be read",
-        "Check which other processes publish it.",
+        f"cannot read the versions of {view}: too many concurrent changes",
+        "Check whether other processes are publishing this view.",
     )

@@ -12,12 +12,12 @@ from tondo.features.online.store import EntityKey, Found, OnlineReads, Version
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import ENDLESS, current_deadline
 
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 _THREADS = 16
 _LONGEST = 800 * MILLISECOND
 """The longest wait for a store, whatever the deadline: other requests queue behind this one."""
 _TOGETHER = 500
-"""The most entities in one read. A healthy store finds them in far less time than that."""
+"""The maximum number of entities per read; a healthy store returns them well within the timeout."""
 
 
 class GuardedReads(OnlineReads):
@@ -40,12 +40,12 @@ class GuardedReads(OnlineReads):
 
 
 class TimelyReads(OnlineReads):
-    """Reads a server within the deadline of the current request, whatever the server's own limit.
+    """Reads a server within the current request's deadline, regardless of the client's timeout.
 
-    Each part of a large request has at most 0.8 s, and a fifth of the time is kept for later steps.
-    ``limited`` are clients of the same server with their own time limits in µs, the longest first.
-    The first one whose limit is short enough is used. If there is none, a thread reads, and is
-    abandoned when the time is up. Raises DeadlinePassed (an Unavailable) if it takes too long.
+    Each batch gets at most 0.8 s, and a fifth of the remaining time is reserved for later steps.
+    ``limited`` lists (timeout in µs, client) pairs for the same server, longest timeout first. The
+    first client whose timeout fits is used. If none fits, the read runs in a thread that is
+    abandoned at the deadline. Raises DeadlinePassed (an Unavailable) on timeout.
     """
 
     def __init__(self, store: OnlineReads, limited: Sequence[tuple[int, OnlineReads]] = ()) -> None:
@@ -59,22 +59,22 @@ class TimelyReads(OnlineReads):
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
         return _in_parts(entities, lambda part: self._timely(lambda store: store.read(part, at)))
 
-    def _timely(self, ask: Callable[[OnlineReads], Answer]) -> Answer:
+    def _timely(self, query: Callable[[OnlineReads], Result]) -> Result:
         deadline = current_deadline()
         if deadline is ENDLESS:
-            return ask(self._store)
-        left = min(deadline.left() * 4 // 5, _LONGEST)
+            return query(self._store)
+        remaining = min(deadline.left() * 4 // 5, _LONGEST)
         for limit, store in self._limited:
-            if limit <= left:
-                return ask(store)
-        if left > 0:
-            answer = self._threads.submit(ask, self._store)
+            if limit <= remaining:
+                return query(store)
+        if remaining > 0:
+            future = self._threads.submit(query, self._store)
             try:
-                return answer.result(left / SECOND)
+                return future.result(remaining / SECOND)
             except TimeoutError:
-                answer.cancel()
+                future.cancel()
         raise DeadlinePassed(
-            "the online store did not answer within the request's deadline",
+            "the online store did not respond within the request's deadline",
             "Check that it is running and that the network is fast enough.",
         )
 
@@ -85,4 +85,4 @@ def _in_parts(
     if len(entities) <= _TOGETHER:
         return read(entities)
     parts = (entities[start : start + _TOGETHER] for start in range(0, len(entities), _TOGETHER))
-    return [found for part in parts for found in read(part)]
+    return [result for part in parts for result in read(part)]

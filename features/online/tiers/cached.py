@@ -31,11 +31,11 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import ENDLESS, current_deadline
 
 Item = tuple[bytes, bytes, int]
-"""A name, its value, and how long to keep it (µs)."""
+"""A cache key, its value and its TTL (µs)."""
 
 
 class CacheTier(Protocol):
-    """Keeps bytes by name for a while. It may lose them at any time, and raise Unavailable."""
+    """A key-value cache with TTLs. It may evict items or raise Unavailable at any time."""
 
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
         """The value of each name, in order; None if there is none."""
@@ -47,7 +47,7 @@ class CacheTier(Protocol):
 
 
 class MemoryTier(CacheTier):
-    """Keeps at most ``capacity`` bytes in this process; the oldest items are removed first."""
+    """An in-process cache of at most ``capacity`` bytes that evicts the oldest items first."""
 
     def __init__(self, clock: Clock, capacity: int = 256 * 2**20) -> None:
         self._clock = clock
@@ -61,29 +61,29 @@ class MemoryTier(CacheTier):
 
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
         now = self._clock.now()
-        kept = [self._kept.get(name) for name in names]
-        return [None if one is None or one[1] <= now else one[0] for one in kept]
+        items = [self._kept.get(name) for name in names]
+        return [None if item is None or item[1] <= now else item[0] for item in items]
 
     def put(self, items: Sequence[Item]) -> None:
         now = self._clock.now()
         with self._lock:
-            for name, raw, life in items:
+            for name, raw, ttl_us in items:
                 self._drop(name)
-                self._kept[name] = (raw, now + life)
+                self._kept[name] = (raw, now + ttl_us)
                 self.size += len(name) + len(raw)
             while self.size > self._capacity:
                 self._drop(next(iter(self._kept)))
 
     def _drop(self, name: bytes) -> None:
-        kept = self._kept.pop(name, None)
-        if kept is not None:
-            self.size -= len(name) + len(kept[0])
+        item = self._kept.pop(name, None)
+        if item is not None:
+            self.size -= len(name) + len(item[0])
 
 
 _SPREAD = 50  # lifetimes differ by up to 2 %: more costs hits, less makes too many expire together
 
 Sought = Mapping[bytes, tuple[EntityKey, Version]]
-"""By name in the cache, the view and key that it is for, and the version."""
+"""Maps each cache key to its (view, entity key) and version."""
 _FETCHED = struct.Struct("<q")
 _LENGTH = struct.Struct("<i")
 _NOTHING = _LENGTH.pack(-1)
@@ -93,18 +93,17 @@ Value = TypeVar("Value")
 
 
 def shared_life(life_us: int, key: bytes, *, is_known: bool = True) -> int:
-    """How long shared caches keep an entity's cells: at most ``life_us``."""
+    """Returns the jittered TTL of an entity's cells in shared caches, at most ``life_us``."""
     return life_of(life_us, key, is_known=is_known, spread=_SPREAD)
 
 
 class CachedReads(OnlineReads):
-    """Implements OnlineReads: reads from ``tier`` first, and the rest once from ``below``.
+    """A read-through cache: reads from ``tier`` first, and fetches misses once from ``below``.
 
-    An answer is valid for ``life_us`` after the store returned it, however many caches it passed
-    through. That is measured by the times of the queries, so replays of history see caches as old
-    as they were in reality. Its name in the cache contains the version, so a new version never
-    finds old cells. A tier that does not answer is bypassed. Answers that are not available
-    anywhere are None.
+    A result is valid for ``life_us`` after the store returned it, however many caches it passed
+    through. Age is measured in query time, so replays see realistic cache ages. Cache keys include
+    the version, so a new version never hits old cells. An unavailable tier is bypassed. A result
+    that is not available anywhere is None.
     """
 
     def __init__(
@@ -127,7 +126,7 @@ class CachedReads(OnlineReads):
         self._flights: Flights[bytes, Found] = Flights()
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        """The versions of a view, which are read once a second, or the last ones if that fails.
+        """Returns a view's versions, refreshed once a second; uses cached versions if that fails.
 
         That is safe for as long as caches keep cells, because the content of a version never
         changes. Raises Unavailable if the versions are unknown, or older than that.
@@ -144,90 +143,90 @@ class CachedReads(OnlineReads):
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
         versions = self._versions_at({view for view, _ in entities}, at)
-        answers: dict[EntityKey, Found | None] = {}
-        sought: dict[bytes, tuple[EntityKey, Version]] = {}
+        results: dict[EntityKey, Found | None] = {}
+        lookups: dict[bytes, tuple[EntityKey, Version]] = {}
         for view, key in entities:
             version = versions.get(view)
             if version is not None:
-                sought[name_of(version, key)] = (view, key), version
+                lookups[name_of(version, key)] = (view, key), version
             else:
-                answers[view, key] = Found() if view in versions else None
-        cached = self._flights.get(list(sought), lambda mine: self._looked(mine, sought, at))
-        if self._has_flipped(cached, sought):
+                results[view, key] = Found() if view in versions else None
+        cached = self._flights.get(list(lookups), lambda names: self._looked(names, lookups, at))
+        if self._has_flipped(cached, lookups):
             with contextlib.suppress(Unavailable):
                 return self._below.read(entities, at)
-        answers |= {sought[name][0]: answer for name, answer in cached.items()}
-        return [answers[each] for each in entities]
+        results |= {lookups[name][0]: result for name, result in cached.items()}
+        return [results[each] for each in entities]
 
     def _versions_at(self, views: Iterable[str], at: int) -> dict[str, Version | None]:
-        """The version of each view that answers; views with unknown versions are left out."""
+        """Returns the version to read for each view, omitting views whose versions are unknown."""
         versions: dict[str, Version | None] = {}
         for view in views:
             with contextlib.suppress(Unavailable):
                 versions[view] = catalog.version_at(self.versions(view), at)
         return versions
 
-    def _has_flipped(self, answers: Mapping[bytes, Found | None], sought: Sought) -> bool:
-        """Whether a view has got another version; if so, everything is read again together."""
-        has_flipped = False
-        for name, answer in answers.items():
-            (view, _), version = sought[name]
-            if answer is not None and answer.version != version:
+    def _has_flipped(self, results: Mapping[bytes, Found | None], lookups: Sought) -> bool:
+        """Whether any view's version changed during the read, so that it must be retried."""
+        has_changed = False
+        for name, result in results.items():
+            (view, _), version = lookups[name]
+            if result is not None and result.version != version:
                 self._versions.pop(view, None)
-                has_flipped = True
-        return has_flipped
+                has_changed = True
+        return has_changed
 
-    def _looked(self, names: list[bytes], sought: Sought, at: int) -> dict[bytes, Found | None]:
-        """Answers from the tier, and the rest from below, which is then stored in the tier."""
+    def _looked(self, names: list[bytes], lookups: Sought, at: int) -> dict[bytes, Found | None]:
+        """Reads from the cache, then fetches the misses from the backend and caches them."""
         result: dict[bytes, Found | None] = dict.fromkeys(names)
-        result |= self._kept(names, sought, at)
+        result |= self._kept(names, lookups, at)
         missing = [name for name in names if result[name] is None]
         if missing:
             with contextlib.suppress(Unavailable):
-                answers = self._below.read([sought[name][0] for name in missing], at)
-                for name, answer in zip(missing, answers, strict=True):
-                    if answer is not None and answer.origin is None:  # from no other cache
-                        origin = self._origin("store", answer, sought[name][0][1], at)
-                        answer = dataclasses.replace(answer, origin=origin)
-                    result[name] = answer
-                self._keep([(result[name], sought[name][0][1]) for name in missing], at)
+                responses = self._below.read([lookups[name][0] for name in missing], at)
+                for name, cells in zip(missing, responses, strict=True):
+                    if cells is not None and cells.origin is None:  # from no other cache
+                        origin = self._origin("store", cells, lookups[name][0][1], at)
+                        cells = dataclasses.replace(cells, origin=origin)
+                    result[name] = cells
+                self._keep([(result[name], lookups[name][0][1]) for name in missing], at)
         return result
 
-    def _kept(self, names: list[bytes], sought: Sought, at: int) -> dict[bytes, Found]:
+    def _kept(self, names: list[bytes], lookups: Sought, at: int) -> dict[bytes, Found]:
         try:
-            kept = self._breaker.call(lambda: self._tier.get(names))
+            payloads = self._breaker.call(lambda: self._tier.get(names))
         except Unavailable:
             return {}
-        answers = {}
-        for name, raw in zip(names, kept, strict=True):
-            (_, key), version = sought[name]
-            opened = None if raw is None else unpack_found(name, raw, version)
-            if opened is not None:
-                origin = self._origin(self._name, opened[0], key, opened[1])
+        results = {}
+        for name, raw in zip(names, payloads, strict=True):
+            (_, key), version = lookups[name]
+            entry = None if raw is None else unpack_found(name, raw, version)
+            if entry is not None:
+                origin = self._origin(self._name, entry[0], key, entry[1])
                 if origin.fetched <= at < origin.until:
-                    answers[name] = dataclasses.replace(opened[0], origin=origin)
-        return answers
+                    results[name] = dataclasses.replace(entry[0], origin=origin)
+        return results
 
-    def _keep(self, answers: Iterable[tuple[Found | None, bytes]], at: int) -> None:
+    def _keep(self, results: Iterable[tuple[Found | None, bytes]], at: int) -> None:
         items: list[Item] = []
-        for found, key in answers:
-            if found is None or found.version is None or found.origin is None:
+        for result, key in results:
+            if result is None or result.version is None or result.origin is None:
                 continue
-            left = found.origin.until - at
-            if left > 0:
-                name = name_of(found.version, key)
-                items.append((name, pack_found(name, found, found.origin.fetched), left))
+            ttl_us = result.origin.until - at
+            if ttl_us > 0:
+                name = name_of(result.version, key)
+                items.append((name, pack_found(name, result, result.origin.fetched), ttl_us))
         if items:
             with contextlib.suppress(Unavailable):
                 self._breaker.call(lambda: self._tier.put(items))
 
-    def _origin(self, tier: str, found: Found, key: bytes, fetched: int) -> Origin:
-        is_known = found.tail is not None or any(cell is not None for cell in found.heads)
+    def _origin(self, tier: str, result: Found, key: bytes, fetched: int) -> Origin:
+        is_known = result.tail is not None or any(cell is not None for cell in result.heads)
         return Origin(tier, fetched, fetched + shared_life(self._life, key, is_known=is_known))
 
 
 def name_of(version: Version, key: bytes) -> bytes:
-    """The name of an entity's cells in a version: a hash that does not reveal the key."""
+    """Returns the cache key for an entity in a version: a hash that hides the entity key."""
     return blake2b(key, digest_size=_NAME_BYTES, key=_digest(version)).digest()
 
 
@@ -236,39 +235,40 @@ def _digest(version: Version) -> bytes:
     return blake2b(repr(astuple(version)).encode(), digest_size=32).digest()
 
 
-def pack_found(name: bytes, found: Found, fetched: int) -> bytes:
-    """An answer that has a version, and the time when the store returned it (µs), as bytes."""
-    cells = (b"" if cell is None else cell for cell in (found.tail, *found.heads))
+def pack_found(name: bytes, result: Found, fetched: int) -> bytes:
+    """Encodes an entity's cells and their fetch time (µs) for the cache."""
+    cells = (b"" if cell is None else cell for cell in (result.tail, *result.heads))
     lengths = (
-        _NOTHING if cell is None else _LENGTH.pack(len(cell)) for cell in (found.tail, *found.heads)
+        _NOTHING if cell is None else _LENGTH.pack(len(cell))
+        for cell in (result.tail, *result.heads)
     )
-    parts = chain([_FETCHED.pack(fetched)], lengths, map(pack_head, found.positions), cells)
+    parts = chain([_FETCHED.pack(fetched)], lengths, map(pack_head, result.positions), cells)
     return sealed_cell(name, b"".join(parts))
 
 
 def unpack_found(name: bytes, raw: bytes, version: Version) -> tuple[Found, int] | None:
-    """The answer and the time when the store returned it; None if the bytes are damaged."""
+    """Decodes cached cells and their fetch time; returns None if the bytes are damaged."""
     try:
         raw = opened_cell(name, raw, "a cached cell")
     except DamagedData:
         return None
     (fetched,) = _FETCHED.unpack_from(raw)
-    count, place = version.partitions + 1, _FETCHED.size
-    lengths = [_LENGTH.unpack_from(raw, place + i * _LENGTH.size)[0] for i in range(count)]
-    place += count * _LENGTH.size
+    count, offset = version.partitions + 1, _FETCHED.size
+    lengths = [_LENGTH.unpack_from(raw, offset + i * _LENGTH.size)[0] for i in range(count)]
+    offset += count * _LENGTH.size
     positions: list[Head] = []
     for _ in range(version.partitions):
-        positions.append(unpack_head(raw[place : place + HEAD_BYTES]))
-        place += HEAD_BYTES
+        positions.append(unpack_head(raw[offset : offset + HEAD_BYTES]))
+        offset += HEAD_BYTES
     cells: list[bytes | None] = []
     for length in lengths:
-        cells.append(None if length < 0 else raw[place : place + length])
-        place += max(length, 0)
+        cells.append(None if length < 0 else raw[offset : offset + length])
+        offset += max(length, 0)
     return Found(version, cells[0], tuple(cells[1:]), tuple(positions)), fetched
 
 
 class Flights(Generic[Key, Value]):
-    """The fetches in progress, by key: what several threads need at once is fetched once."""
+    """Coalesces concurrent fetches, so that a key that several threads need is fetched once."""
 
     def __init__(self) -> None:
         self._under_way: dict[Key, Future[Value | None]] = {}
@@ -284,8 +284,8 @@ class Flights(Generic[Key, Value]):
         themselves, as they do after waiting for most of their time. ``fetch`` must look into the
         cache first, so that values that have just arrived are not fetched again.
         """
-        mine, others = self._claimed(keys)
-        values = dict(self._fetched(mine, fetch)) if mine else {}
+        claims, others = self._claimed(keys)
+        values = dict(self._fetched(claims, fetch)) if claims else {}
         # Wait only after fetching: two threads may need each other's keys.
         for key, flight in others.items():
             values[key] = _landed(flight)
@@ -295,43 +295,43 @@ class Flights(Generic[Key, Value]):
     def _claimed(
         self, keys: Sequence[Key]
     ) -> tuple[dict[Key, Future[Value | None]], dict[Key, Future[Value | None]]]:
-        mine: dict[Key, Future[Value | None]] = {}
+        claims: dict[Key, Future[Value | None]] = {}
         others: dict[Key, Future[Value | None]] = {}
         with self._lock:
             for key in dict.fromkeys(keys):
                 flight = self._under_way.get(key)
                 if flight is None:
-                    mine[key] = self._under_way[key] = Future()
+                    claims[key] = self._under_way[key] = Future()
                 else:
                     others[key] = flight
-        return mine, others
+        return claims, others
 
     def _fetched(
         self,
-        mine: Mapping[Key, Future[Value | None]],
+        claims: Mapping[Key, Future[Value | None]],
         fetch: Callable[[list[Key]], Mapping[Key, Value | None]],
     ) -> Mapping[Key, Value | None]:
         try:
-            values = fetch(list(mine))
-            for key, flight in mine.items():
+            values = fetch(list(claims))
+            for key, flight in claims.items():
                 flight.set_result(values[key])
         except BaseException as error:
-            for flight in mine.values():
+            for flight in claims.values():
                 if not flight.done():
                     flight.set_exception(error)
             raise
         finally:
             with self._lock:
-                for key in mine:
+                for key in claims:
                     del self._under_way[key]
         return values
 
 
 def _landed(flight: Future[Value | None]) -> Value | None:
-    """What another thread has fetched, or None if that takes longer than the deadline allows."""
+    """Waits for another thread's fetch; returns None if the deadline is about to pass."""
     deadline = current_deadline()
-    patience = None if deadline is ENDLESS else deadline.left() * 4 // 5 / SECOND
+    timeout_s = None if deadline is ENDLESS else deadline.left() * 4 // 5 / SECOND
     try:
-        return flight.result(patience)
+        return flight.result(timeout_s)
     except TimeoutError:
         return None
