@@ -1,4 +1,4 @@
-"""Counts the values that are errors or NaN, which a table of results does not point out."""
+"""Counts error and NaN values, which are easy to miss in a result table."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tondo.features.batch.kernel import AsOf
 
 @dataclass(frozen=True, slots=True)
 class BadValues:
-    """How many values of each ``view:feature`` have the state ``error``, and how many are NaN."""
+    """Counts of error and NaN values, keyed by ``view:feature``."""
 
     errors: Counter[str] = field(default_factory=Counter)
     nans: Counter[str] = field(default_factory=Counter)
@@ -23,7 +23,7 @@ class BadValues:
         return bool(self.errors or self.nans)
 
     def count(self, view: str, features: AsOf) -> None:
-        """Adds the bad values among some features of a view."""
+        """Counts the errors and NaNs in a view's computed features."""
         for name, mask in features.errors.items():
             if errors := int(np.count_nonzero(mask)):
                 self.errors[f"{view}:{name}"] += errors

@@ -1,4 +1,4 @@
-"""Vectorised sums and extremes over the intervals that cover each question."""
+"""Vectorized sums and extremes over the intervals that cover each query (spine row)."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import numpy as np
 from tondo.features.batch.queries import Intervals, Ints
 
 NOTHING = np.iinfo(np.int64).min
-"""The extreme for a question that no interval covers."""
+"""Sentinel result for a query that no interval covers."""
 
 
 def count(intervals: Intervals) -> Ints:
-    """The number of intervals that cover each question."""
+    """Returns the number of intervals that cover each query."""
     size = intervals.size + 1
     change = np.bincount(intervals.first, minlength=size) - np.bincount(
         intervals.end, minlength=size
@@ -20,7 +20,7 @@ def count(intervals: Intervals) -> Ints:
 
 
 def total(intervals: Intervals, weights: Ints) -> Ints:
-    """The sum of the weights that cover each question, modulo 2**64: exact if it fits int64."""
+    """Sums the weights that cover each query, modulo 2**64 (exact if the sum fits int64)."""
     change = np.zeros(intervals.size + 1, dtype=np.int64)
     np.add.at(change, intervals.first, weights)
     np.subtract.at(change, intervals.end, weights)
@@ -28,12 +28,13 @@ def total(intervals: Intervals, weights: Ints) -> Ints:
 
 
 def latest(intervals: Intervals) -> Ints:
-    """The number of the last interval that covers each question; −1 if none does.
+    """Returns the index of the last interval that covers each query, or −1 if none does.
 
-    Of those that began before a question, it also ends last: if it has ended, so have the others.
+    Among the intervals that start before a query, the last one also ends last. If it has already
+    ended, so have all the others.
     """
     newest = np.full(intervals.size + 1, -1, dtype=np.int64)
-    newest[intervals.first] = np.arange(len(intervals.first))  # the last one assigned stays
+    newest[intervals.first] = np.arange(len(intervals.first))  # the last assignment wins
     newest = np.maximum.accumulate(newest[:-1])
     if len(intervals.end):
         newest[intervals.end[newest] <= np.arange(intervals.size)] = -1
@@ -41,18 +42,18 @@ def latest(intervals: Intervals) -> Ints:
 
 
 def greatest(intervals: Intervals, keys: Ints) -> Ints:
-    """The greatest key that covers each question; ``NOTHING`` if none does.
+    """Returns the largest key that covers each query, or ``NOTHING`` if none does.
 
     Every interval is the union of two runs whose length is a power of two. The keys of a run are
-    passed on to its halves, from the longest runs down to single questions.
+    passed on to its halves, from the longest runs down to single queries.
     """
     greatest = np.full(intervals.size, NOTHING, dtype=np.int64)
     levels = _log2(intervals.end - intervals.first)
     for level in range(int(levels.max()) if len(levels) else -1, -1, -1):
-        here = np.flatnonzero(levels == level)
-        if len(here):
-            np.maximum.at(greatest, intervals.first[here], keys[here])
-            np.maximum.at(greatest, intervals.end[here] - (1 << level), keys[here])
+        at_level = np.flatnonzero(levels == level)
+        if len(at_level):
+            np.maximum.at(greatest, intervals.first[at_level], keys[at_level])
+            np.maximum.at(greatest, intervals.end[at_level] - (1 << level), keys[at_level])
         if level:
             half = 1 << (level - 1)
             np.maximum(greatest[half:], greatest[:-half].copy(), out=greatest[half:])
@@ -60,18 +61,19 @@ def greatest(intervals: Intervals, keys: Ints) -> Ints:
 
 
 def best(intervals: Intervals, ranks: Ints, k: int) -> Ints:
-    """The ``k`` greatest ranks (≥ 0, all different) that cover each question, as (questions, k).
+    """Returns the ``k`` largest ranks that cover each query, with shape (queries, k).
 
-    Missing ones are −1. The method is that of ``greatest``.
+    Ranks must be distinct and non-negative. Rows are padded with −1. Uses the same algorithm as
+    ``greatest``.
     """
     best = np.full((intervals.size, k), -1, dtype=np.int64)
     levels = _log2(intervals.end - intervals.first)
     for level in range(int(levels.max()) if len(levels) else -1, -1, -1):
-        here = np.flatnonzero(levels == level)
-        if len(here):
-            first, end = intervals.first[here], intervals.end[here] - (1 << level)
+        at_level = np.flatnonzero(levels == level)
+        if len(at_level):
+            first, end = intervals.first[at_level], intervals.end[at_level] - (1 << level)
             cells = np.concatenate([first, end])
-            best = _merged(best, _by_cell(cells, np.tile(ranks[here], 2), intervals.size, k))
+            best = _merged(best, _by_cell(cells, np.tile(ranks[at_level], 2), intervals.size, k))
         if level:
             half = 1 << (level - 1)
             shifted = np.full_like(best, -1)
@@ -96,11 +98,11 @@ def _by_cell(cells: Ints, ranks: Ints, size: int, k: int) -> Ints:
     by_cell = np.full((size, k), -1, dtype=np.int64)
     order = np.lexsort((-ranks, cells))
     cells, ranks = cells[order], ranks[order]
-    same = np.zeros(len(cells), dtype=bool)
-    same[1:] = (cells[1:] == cells[:-1]) & (ranks[1:] == ranks[:-1])
-    cells, ranks = cells[~same], ranks[~same]
+    is_duplicate = np.zeros(len(cells), dtype=bool)
+    is_duplicate[1:] = (cells[1:] == cells[:-1]) & (ranks[1:] == ranks[:-1])
+    cells, ranks = cells[~is_duplicate], ranks[~is_duplicate]
     starts = np.searchsorted(cells, cells)
-    place = np.arange(len(cells)) - starts
-    kept = place < k
-    by_cell[cells[kept], place[kept]] = ranks[kept]
+    position = np.arange(len(cells)) - starts
+    in_top_k = position < k
+    by_cell[cells[in_top_k], position[in_top_k]] = ranks[in_top_k]
     return by_cell

@@ -1,4 +1,4 @@
-"""Exact, vectorised sums of floats: numbers are split into columns of digits.
+"""Exact, vectorized sums of floats: numbers are split into columns of digits.
 
 A finite float is ``m · 2**e`` with integers m and e. As multiples of one power of two, all floats
 of a block are integers, but these can exceed 64 bits. They are therefore split into digits to the
@@ -25,9 +25,9 @@ _SAFE_BITS = 62
 _FRACTION_BITS, _BIAS = 52, 1_075
 _HIDDEN = 1 << _FRACTION_BITS
 _BLOCK = 1 << 17
-"""Values that are split at a time; this many stay in the processor's cache."""
+"""Values to split per batch, chosen to fit in the CPU cache."""
 _NUMBERS = 1 << 14
-"""Numbers that are rounded at a time, with all their digits."""
+"""Numbers to round per batch."""
 _KEPT = 6
 """Digits that determine how a sum, or its quotient by up to 2**74, is rounded."""
 
@@ -45,7 +45,7 @@ class Whole:
     exponent: int
 
     def digits(self) -> Iterator[Ints]:
-        """The columns to sum, from the lowest digit."""
+        """Yields the digit columns to sum, least significant first."""
         if self.place is None:
             yield from (part.astype(np.int64, copy=False) for part in self.parts)
             return
@@ -59,7 +59,7 @@ class Whole:
 
 
 def whole_floats(values: Floats) -> Whole:
-    """Finite floats as multiples of one power of two."""
+    """Converts finite floats to integer multiples of a common power of two."""
     by_block = (_scale(values[block]) for block in blocks(len(values), _BLOCK))
     scales = [scale for scale in by_block if scale is not None]
     if not scales:
@@ -76,7 +76,7 @@ def whole_floats(values: Floats) -> Whole:
 
 
 def whole_integers(values: Ints) -> Whole:
-    """Integers of 64 bits as they are, or as digits if their sum might not fit."""
+    """Wraps int64 values, splitting them into digits if their sum could overflow."""
     if not len(values):
         return Whole((values,), None, 0)
     greatest = max(int(values.max()), -int(values.min()))
@@ -86,7 +86,7 @@ def whole_integers(values: Ints) -> Whole:
 
 
 def squared(whole: Whole) -> Whole:
-    """The squares of a column."""
+    """Returns the exact square of each value."""
     parts = whole.parts
     if len(parts) == 1:
         greatest = int(np.abs(parts[0]).max()) if len(parts[0]) else 0
@@ -98,8 +98,11 @@ def squared(whole: Whole) -> Whole:
 
 
 class _Scale(NamedTuple):
-    """For the floats that are not 0, the exponents of: the greatest power of two that divides them
-    all, the smallest float, and a power of two above them all."""
+    """Binary exponents that describe a set of nonzero floats.
+
+    ``lowest`` belongs to the largest power of two that divides them all, ``least`` to the smallest
+    float, and ``top`` to a power of two that exceeds them all.
+    """
 
     lowest: int
     least: int
@@ -118,7 +121,7 @@ def _scale(values: Floats) -> _Scale | None:
 
 
 def _split(values: Floats) -> tuple[Ints, Ints]:
-    """Mantissas without sign (below 2**53) and exponents: |value| = mantissa · 2**exponent."""
+    """Returns unsigned mantissas (< 2**53) and exponents: |value| = mantissa · 2**exponent."""
     bits = np.ascontiguousarray(values).view(np.int64)
     exponents = (bits >> _FRACTION_BITS) & 0x7FF
     mantissas = bits & (_HIDDEN - 1)
@@ -147,7 +150,7 @@ def _three_digits(values: Ints) -> tuple[npt.NDArray[np.int32], ...]:
 
 
 def _square_digits(parts: Sequence[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], ...]:
-    """The six digits of the squares of three-digit numbers."""
+    """Squares three-digit numbers and returns the six result digits."""
     size = len(parts[0])
     digits = tuple(np.empty(size, dtype=np.int32) for _ in range(6))
     for block in blocks(size, _BLOCK):
@@ -181,7 +184,7 @@ def settled(columns: Sequence[Ints]) -> Settled:
 
 
 def _carried(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
-    """Non-negative digits, and the remaining carry: 0 or −1."""
+    """Propagates carries. Returns non-negative digits and the final carry (0 or −1)."""
     digits = []
     carry = np.zeros_like(columns[0])
     for column in columns:
@@ -195,7 +198,7 @@ def _carried(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
 
 
 def in_blocks(size: int, work: Callable[[slice], Floats]) -> Floats:
-    """The floats that ``work`` returns for ``size`` numbers, a few thousand of them at a time."""
+    """Calls ``work`` on successive slices of ``size`` items and concatenates the results."""
     floats = np.empty(size, dtype=np.float64)
     for block in blocks(size, _NUMBERS):
         floats[block] = work(block)
@@ -203,7 +206,10 @@ def in_blocks(size: int, work: Callable[[slice], Floats]) -> Floats:
 
 
 def quotient(number: Settled, exponent: int, divisors: Sequence[Ints] = ()) -> Floats:
-    """``number · 2**exponent`` over all divisors (1 to 2**37), rounded once; ±inf on overflow."""
+    """Divides ``number · 2**exponent`` by all divisors, rounding only once.
+
+    Each divisor must be between 1 and 2**37. Overflow yields ±inf.
+    """
     digits, place, rest = _leading(number.digits)
     for divisor in divisors:
         rest |= _divide(digits, divisor)
@@ -212,18 +218,21 @@ def quotient(number: Settled, exponent: int, divisors: Sequence[Ints] = ()) -> F
 
 
 def _leading(digits: Ints) -> tuple[Ints, Ints, Mask]:
-    """The highest digits from the first that is not 0, the place of the lowest of them (possibly
-    negative), and whether any other digit is not 0."""
+    """Extracts each number's most significant digits.
+
+    Returns the digits, the position of the lowest one (possibly negative), and whether any
+    discarded digit is nonzero.
+    """
     padded = np.concatenate([np.zeros((_KEPT, digits.shape[1]), dtype=np.int64), digits])
     is_set = padded != 0
     top = len(padded) - 1 - np.argmax(is_set[::-1], axis=0)
     top = np.maximum(top, _KEPT - 1)
     rows = top - np.arange(_KEPT)[:, None]
-    kept = np.take_along_axis(padded, rows, axis=0)
+    leading = np.take_along_axis(padded, rows, axis=0)
     below = np.logical_or.accumulate(is_set, axis=0)
     lowest = rows[-1]
     rest = (lowest > 0) & np.take_along_axis(below, np.maximum(lowest - 1, 0)[None], axis=0)[0]
-    return kept, lowest - _KEPT, rest
+    return leading, lowest - _KEPT, rest
 
 
 def _divide(digits: Ints, divisor: Ints) -> Mask:
@@ -237,9 +246,10 @@ def _divide(digits: Ints, divisor: Ints) -> Mask:
 
 
 def _rounded(digits: Ints, exponent: Ints, rest: Mask) -> Floats:
-    """Digits, highest first, rounded to floats, ties to even; ``exponent`` is that of the lowest.
+    """Rounds digits (most significant first) to floats, with ties to even.
 
-    ``rest`` is true if a smaller remainder follows. The digits hold at least 55 bits, or all.
+    ``exponent`` applies to the lowest digit. ``rest`` is true where a nonzero remainder follows.
+    The digits must hold at least 55 bits, or the entire number.
     """
     size = len(digits)
     lead = np.argmax(digits != 0, axis=0)
@@ -258,7 +268,7 @@ def _rounded(digits: Ints, exponent: Ints, rest: Mask) -> Floats:
 
 
 def _scaled(mantissa: Ints, exponent: Ints) -> Floats:
-    """``mantissa · 2**exponent`` for 62-bit mantissas (or 0), whose last bit marks a remainder."""
+    """Returns ``mantissa · 2**exponent``. Mantissas are 0 or 62 bits, ending in a sticky bit."""
     tiny = (mantissa != 0) & (exponent + _SAFE_BITS <= -1_022)
     if not tiny.any():
         return np.ldexp(mantissa.astype(np.float64), exponent)

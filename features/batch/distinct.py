@@ -1,6 +1,6 @@
-"""Exact and approximate distinct counts; their memory grows with the events, not the questions.
+"""Exact and approximate distinct counts, in memory proportional to the number of events.
 
-If several events with the same value cover a question, only the last of them may count there. Each
+If several events with the same value cover a query, only the last of them may count there. Each
 interval is therefore cut off where a later one with the same value begins, and the rest is summed.
 """
 
@@ -22,7 +22,7 @@ _AT_A_TIME = 4_096
 
 
 def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> Finished:
-    """The number of distinct values; an error above 10,000."""
+    """Counts distinct values per query. A count above 10,000 is an error."""
     codes, _ = text_codes(values)
     order, pair = by_pair(entities, codes)
     counts = covering.count(_apart(intervals.chosen(order), pair))
@@ -31,9 +31,9 @@ def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> Finished
 
 
 def _apart(intervals: Intervals, pair: Ints) -> Intervals:
-    """Cuts intervals off so that they cover the same questions, but none twice for a pair.
+    """Truncates intervals so that each (entity, value) pair covers a query at most once.
 
-    They must be sorted by pair, then by their end.
+    The intervals must be sorted by pair, then by end.
     """
     # Shifted so that no pairs overlap: the smallest of all later firsts is then of the same pair.
     shift = pair * (intervals.size + 1)
@@ -45,38 +45,41 @@ def _apart(intervals: Intervals, pair: Ints) -> Intervals:
 
 
 def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> Finished:
-    """The approximate number of distinct values, by the highest ranks as of each question."""
+    """Estimates the distinct count per query from HyperLogLog registers."""
     unique = values.unique()
-    places = np.array([place_of(v) for v in plain(unique, float_or_none(unique))] or [(0, 0)])
+    register_ranks = np.array(
+        [place_of(v) for v in plain(unique, float_or_none(unique))] or [(0, 0)]
+    )
     codes = values.dictionary_encode().indices.to_numpy(zero_copy_only=False)
-    register, rank = places[codes].T
+    register, rank = register_ranks[codes].T
     order, pair = by_pair(entities, register)
     return Finished(pa.array(_estimated(*_changes(intervals.chosen(order), pair, rank[order]))))
 
 
 def _changes(intervals: Intervals, pair: Ints, rank: Ints) -> tuple[Ints, Ints, int]:
-    """Where registers begin and cease to hold at least a rank: sorted question · RANKS + rank.
+    """Finds the queries at which registers start and stop holding at least each rank.
 
-    Each rank is half as likely as the one before, so all ranks together cost twice the events.
+    Positions are encoded as query · RANKS + rank, and sorted. Each rank is half as likely as the
+    previous one, so the total work is twice the number of events.
     """
-    begins, ceases = [np.zeros(0, dtype=np.int64)], [np.zeros(0, dtype=np.int64)]
-    for least in range(1, int(rank.max(initial=0)) + 1):
-        some = np.flatnonzero(rank >= least)
-        intervals, pair, rank = intervals.chosen(some), pair[some], rank[some]
-        apart = _apart(intervals, pair)
-        apart = apart.chosen(apart.first < apart.end)
-        begins.append(apart.first * RANKS + least)
-        ceases.append(apart.end * RANKS + least)
-    return np.sort(np.concatenate(begins)), np.sort(np.concatenate(ceases)), intervals.size
+    starts, stops = [np.zeros(0, dtype=np.int64)], [np.zeros(0, dtype=np.int64)]
+    for min_rank in range(1, int(rank.max(initial=0)) + 1):
+        indices = np.flatnonzero(rank >= min_rank)
+        intervals, pair, rank = intervals.chosen(indices), pair[indices], rank[indices]
+        disjoint = _apart(intervals, pair)
+        disjoint = disjoint.chosen(disjoint.first < disjoint.end)
+        starts.append(disjoint.first * RANKS + min_rank)
+        stops.append(disjoint.end * RANKS + min_rank)
+    return np.sort(np.concatenate(starts)), np.sort(np.concatenate(stops)), intervals.size
 
 
-def _estimated(begins: Ints, ceases: Ints, size: int) -> Ints:
-    """The estimate for each question, a few thousand of them at a time."""
+def _estimated(entries: Ints, exits: Ints, size: int) -> Ints:
+    """Computes the estimate for each query, in batches."""
     counts = np.empty(size, dtype=np.int64)
     before = np.zeros(RANKS, dtype=np.int64)
     for start in range(0, size, _AT_A_TIME):
         end = min(start + _AT_A_TIME, size)
-        at_least = _by_cell(begins, start, end) - _by_cell(ceases, start, end)
+        at_least = _by_cell(entries, start, end) - _by_cell(exits, start, end)
         at_least[0] += before
         np.cumsum(at_least, axis=0, out=at_least)
         before = at_least[-1].copy()
@@ -87,25 +90,25 @@ def _estimated(begins: Ints, ceases: Ints, size: int) -> Ints:
 
 
 def _by_cell(changes: Ints, start: int, end: int) -> Ints:
-    """The number of changes at some questions, as (questions, RANKS)."""
+    """Counts the changes for queries ``[start, end)``, with shape (queries, RANKS)."""
     first, last = np.searchsorted(changes, [start * RANKS, end * RANKS])
     cells = changes[first:last] - start * RANKS
     return np.bincount(cells, minlength=(end - start) * RANKS).reshape(-1, RANKS)
 
 
 def text_codes(values: pa.Array) -> tuple[Ints, pa.Array]:
-    """A number for every value, in the order of the values' texts, and the texts by number."""
+    """Dictionary-encodes values as strings. Returns the codes and the sorted dictionary."""
     unique = values.unique()
-    texts = [value_text(None if v != v else v) for v in plain(unique, float_or_none(unique))]
-    ordered = sorted(set(texts))
-    place = {text: i for i, text in enumerate(ordered)}
+    strings = [value_text(None if v != v else v) for v in plain(unique, float_or_none(unique))]
+    ordered = sorted(set(strings))
+    code_by_string = {text: i for i, text in enumerate(ordered)}
     codes = values.dictionary_encode()
-    by_code = np.array([place[t] for t in texts] or [0], dtype=np.int64)
+    by_code = np.array([code_by_string[t] for t in strings] or [0], dtype=np.int64)
     # unique() and dictionary_encode() give values in the same order, that of first appearance.
     numbers = codes.indices.to_numpy(zero_copy_only=False)
     return by_code[numbers], pa.array(ordered, pa.string())
 
 
 def float_or_none(values: pa.Array) -> str:
-    """The dtype to pass to ``plain``, which here matters only for floats."""
+    """Returns "float" for a float array and "" otherwise, as the dtype for value conversion."""
     return "float" if pa.types.is_floating(values.type) else ""

@@ -1,8 +1,8 @@
-"""Maps, histograms and quantiles: every group of an entity is treated as an entity of its own.
+"""Computes maps, histograms and quantiles by treating each group as a separate entity.
 
-A group is computed only for the run of its entity's questions in which it has events, so the work
-grows with the entries of the result. The aggregation itself is computed by the same code as without
-groups. As many questions are processed at a time as fit into memory.
+A group is computed only for the range of queries in which it has events, so the work is
+proportional to the result size. The aggregation code is shared with ungrouped features. Queries are
+processed in batches to bound memory use.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from tondo.features.batch.sums import Finished
 from tondo.features.language.aggregations import MAX_GROUPS, MAX_HISTOGRAM
 
 _CELLS = 1 << 20
-"""Pairs of a group and a question to expand at a time, or the number of events if that is higher.
+"""Maximum (group, query) pairs per batch, unless there are more events than this.
 
 Every part scans all events, which would dominate the work if parts were smaller.
 """
 Inner = Callable[[Intervals, Ints], Finished]
-"""Computes an aggregation of some events (by their numbers) over intervals of their own."""
+"""Aggregates the events with the given indices over the given intervals."""
 
 
 @dataclass(frozen=True, slots=True)
 class Expanded:
-    """The groups that have events at some questions, as rows sorted by question, then by group.
+    """One row per (query, group) pair that has events, sorted by query and then by group.
 
     All arrays are by row: ``question``, from 0 to ``size`` − 1, ``group``, the number of events in
     ``counts``, and the inner aggregation in ``values`` and ``failed``.
@@ -49,9 +49,9 @@ class Expanded:
 def expand(
     intervals: Intervals, groups: Ints, entities: Ints, inner: Inner | None
 ) -> Iterator[Expanded]:
-    """The groups at every question, for one run of questions after the other.
+    """Yields the groups of every query, one batch of queries at a time.
 
-    ``groups`` and ``entities`` are numbers by event.
+    ``groups`` and ``entities`` hold one code per event.
     """
     # Sorted by group, then in the order of events, as Intervals requires.
     order, pair = by_pair(entities, groups)
@@ -60,32 +60,32 @@ def expand(
         if end - first == intervals.size:
             yield _expanded(intervals, groups, pair, order, inner)
             return
-        some = np.flatnonzero((intervals.first < end) & (intervals.end > first))
+        overlapping = np.flatnonzero((intervals.first < end) & (intervals.end > first))
         part = Intervals(
-            np.maximum(intervals.first[some], first) - first,
-            np.minimum(intervals.end[some], end) - first,
+            np.maximum(intervals.first[overlapping], first) - first,
+            np.minimum(intervals.end[overlapping], end) - first,
             end - first,
         )
-        yield _expanded(part, groups[some], pair[some], order[some], inner)
+        yield _expanded(part, groups[overlapping], pair[overlapping], order[overlapping], inner)
 
 
 def _parts(intervals: Intervals, pair: Ints) -> Iterator[tuple[int, int]]:
-    """Runs of questions ``[first, end)``, each with as many pairs as may be expanded at a time."""
+    """Yields query ranges ``[first, end)`` that are small enough to expand in one batch."""
     low, high = _questions(intervals, run_starts(pair))
-    most = max(_CELLS, len(pair))  # at least the groups of one question
-    if int((high - low).sum()) <= most:
+    max_pairs = max(_CELLS, len(pair))  # at least the groups of one query
+    if int((high - low).sum()) <= max_pairs:
         yield 0, intervals.size
         return
     cells = np.cumsum(covering.count(Intervals(low, high, intervals.size)))
     first, before = 0, 0
     while first < intervals.size:
-        end = int(np.searchsorted(cells, before + most, side="right"))
+        end = int(np.searchsorted(cells, before + max_pairs, side="right"))
         yield first, end
         first, before = end, int(cells[end - 1])
 
 
 def _questions(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
-    """The run of questions ``[low, high)`` of every group."""
+    """Returns each group's query range ``[low, high)``."""
     if not len(starts):
         return starts, starts
     low = np.minimum.reduceat(intervals.first, starts)
@@ -95,7 +95,7 @@ def _questions(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
 def _expanded(
     intervals: Intervals, groups: Ints, pair: Ints, events: Ints, inner: Inner | None
 ) -> Expanded:
-    """Expands events that are sorted by group, for all questions."""
+    """Expands one batch of events, which must be sorted by group."""
     starts = run_starts(pair)
     low, high = _questions(intervals, starts)
     lengths = high - low
@@ -121,7 +121,7 @@ Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 def mapped(
     intervals: Intervals, groups: pa.Array, entities: Ints, inner: Inner, is_count: bool
 ) -> Finished:
-    """A map from group to the inner aggregation, without entries that are null."""
+    """Returns a map from group to aggregate for each query, omitting null entries."""
     codes, texts = text_codes(groups)
     parts = expand(intervals, codes, entities, inner)
     return _joined(_mapped(part, texts, is_count) for part in parts)
@@ -132,13 +132,15 @@ def _mapped(expanded: Expanded, texts: pa.Array, is_count: bool) -> Finished:
     errors = _beyond(expanded, MAX_GROUPS)
     if expanded.failed is not None:
         errors[expanded.question[expanded.failed]] = True
-    kept = np.asarray(expanded.values.is_valid().to_numpy(zero_copy_only=False))
-    items = expanded.values.filter(pa.array(kept))
-    return _as_map(expanded.question[kept], texts, expanded.group[kept], items, errors, is_count)
+    is_valid = np.asarray(expanded.values.is_valid().to_numpy(zero_copy_only=False))
+    items = expanded.values.filter(pa.array(is_valid))
+    return _as_map(
+        expanded.question[is_valid], texts, expanded.group[is_valid], items, errors, is_count
+    )
 
 
 def histogram(intervals: Intervals, values: pa.Array, entities: Ints) -> Finished:
-    """How often each value occurs; an error above 1,000 values."""
+    """Counts each value's occurrences. More than 1,000 distinct values is an error."""
     codes, texts = text_codes(values)
     return _joined(_histogram(part, texts) for part in expand(intervals, codes, entities, None))
 
@@ -153,38 +155,38 @@ def _histogram(expanded: Expanded, texts: pa.Array) -> Finished:
 def quantiles(
     shares: tuple[float, ...], intervals: Intervals, values: pa.Array, entities: Ints
 ) -> Finished:
-    """The middles of the buckets that hold the nearest ranks; null without values."""
+    """Returns nearest-rank quantiles as bucket midpoints, or null without values."""
     buckets = np.array([bucket_of(v) for v in values.to_pylist()], dtype=np.int64)
     distinct, codes = np.unique(buckets, return_inverse=True)
-    middles = np.array([middle_of(int(b)) for b in distinct], dtype=np.float64)
+    midpoints = np.array([middle_of(int(b)) for b in distinct], dtype=np.float64)
     parts = expand(intervals, codes, entities, None)
-    return _joined(_quantiles(shares, part, middles) for part in parts)
+    return _joined(_quantiles(shares, part, midpoints) for part in parts)
 
 
-def _quantiles(shares: tuple[float, ...], expanded: Expanded, middles: Floats) -> Finished:
+def _quantiles(fractions: tuple[float, ...], expanded: Expanded, midpoints: Floats) -> Finished:
     totals = np.bincount(expanded.question, weights=expanded.counts, minlength=expanded.size)
     running = np.cumsum(expanded.counts)
     starts = np.searchsorted(expanded.question, np.arange(expanded.size))
     before = np.concatenate([[0], running])[starts]
     columns = [
-        _at_rank(q, totals.astype(np.int64), running, before, middles, expanded.group)
-        for q in shares
+        _at_rank(q, totals.astype(np.int64), running, before, midpoints, expanded.group)
+        for q in fractions
     ]
     present = np.flatnonzero(totals > 0)
     flat = np.stack(columns, axis=1)[present].ravel() if len(present) else np.zeros(0)
-    sizes = np.where(totals > 0, len(shares), 0)
+    sizes = np.where(totals > 0, len(fractions), 0)
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
     empty = pa.array(totals == 0)
     return Finished(pa.ListArray.from_arrays(pa.array(offsets), pa.array(flat), mask=empty))
 
 
 def _at_rank(
-    quantile: float, totals: Ints, running: Ints, before: Ints, middles: Floats, group: Ints
+    quantile: float, totals: Ints, running: Ints, before: Ints, midpoints: Floats, group: Ints
 ) -> Floats:
     ranks = np.array([nearest_rank(quantile, int(n)) for n in totals], dtype=np.int64)
     if not len(group):
         return np.zeros(len(totals))
-    return middles[group[np.minimum(np.searchsorted(running, before + ranks), len(group) - 1)]]
+    return midpoints[group[np.minimum(np.searchsorted(running, before + ranks), len(group) - 1)]]
 
 
 def _beyond(expanded: Expanded, bound: int) -> Mask:
@@ -192,22 +194,22 @@ def _beyond(expanded: Expanded, bound: int) -> Mask:
 
 
 def _as_map(
-    question: Ints, texts: pa.Array, group: Ints, items: pa.Array, errors: Mask, is_count: bool
+    query: Ints, texts: pa.Array, group: Ints, items: pa.Array, errors: Mask, is_count: bool
 ) -> Finished:
-    """The maps by question; null if it is an error, or if it is empty and not of counts."""
-    kept = ~errors[question] if len(question) else np.zeros(0, dtype=bool)
-    question, keys = question[kept], texts.take(pa.array(group[kept]))
-    sizes = np.bincount(question, minlength=len(errors))
+    """Builds one map per query. Errors are null, as are empty maps unless they hold counts."""
+    is_valid = ~errors[query] if len(query) else np.zeros(0, dtype=bool)
+    query, keys = query[is_valid], texts.take(pa.array(group[is_valid]))
+    sizes = np.bincount(query, minlength=len(errors))
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
-    hidden = errors if is_count else errors | (sizes == 0)
+    is_null = errors if is_count else errors | (sizes == 0)
     maps = pa.MapArray.from_arrays(
-        pa.array(offsets), keys, items.filter(pa.array(kept)), mask=pa.array(hidden)
+        pa.array(offsets), keys, items.filter(pa.array(is_valid)), mask=pa.array(is_null)
     )
     return Finished(maps, errors if errors.any() else None)
 
 
 def _joined(parts: Iterable[Finished]) -> Finished:
-    """The results for successive runs of questions, concatenated."""
+    """Concatenates the results of successive query batches."""
     results = list(parts)
     if len(results) == 1:
         return results[0]

@@ -1,4 +1,4 @@
-"""The events that matter for a spine, in order, and the questions for which each of them counts."""
+"""Sorts the events relevant to a spine and finds the queries that see each event."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tondo.features.values.windows import window_start
 
 @dataclass(frozen=True, slots=True)
 class Moments:
-    """When each event of a block happened, was available and first counts (µs); its sequence."""
+    """Each event's event time, availability time, first visible time (all µs) and sequence."""
 
     happened: Ints
     available: Ints
@@ -35,10 +35,10 @@ class Moments:
 
 @dataclass(slots=True)
 class History:
-    """The events of the entities in some questions, sorted by entity, from first to last.
+    """The events of the queried entities, sorted by entity and then by time.
 
     ``rows`` are their rows in the original block. ``joined`` is true for an event that only its
-    value can order against the one before. ``first`` is the first question for which each counts.
+    value can order against the one before. ``first`` is the first query that sees each event.
     """
 
     rows: Ints
@@ -52,59 +52,61 @@ class History:
 
     @classmethod
     def of(cls, codes: Ints, moments: Moments, questions: Questions, *, inclusive: bool) -> History:
-        """The history for the questions; ``codes`` are by event, −1 for an entity without any."""
+        """Builds the history. ``codes`` holds each event's entity code, or −1 if not queried."""
         rows = _ordered(codes, moments.happened)
         codes, times = codes[rows], moments.happened[rows]
         joined = _order_ties(rows, codes, times, moments)
         bounds = bounds_of(codes, len(questions.bounds) - 1)
         seen = _events_before(questions, bounds, times, questions.times, after_equal=inclusive)
-        # An event counts from the first question with more events before it than its number.
+        # An event counts from the first query with more events before it than its number.
         first = count_up_to(seen, len(rows))
         if moments.entered is not moments.happened:
             _wait(first, codes, times, moments.entered[rows], questions, inclusive)
         return cls(rows, codes, times, joined, first, questions, bounds)
 
     def covering(self, window: int | None, hop: int | None) -> Covering:
-        """The events that count for at least one question; window and hop in µs."""
+        """Returns the events that at least one query sees. ``window`` and ``hop`` are in µs."""
         if (window, hop) not in self._covering:
             end = self._end(window, hop)
             intervals = Intervals(self.first, end, self.questions.size)
-            every = Covering(intervals, slice(None), self.rows)
+            all_events = Covering(intervals, slice(None), self.rows)
             # An empty interval is harmless, but one that ends before it begins is not.
-            self._covering[window, hop] = every.chosen(self.first <= end)
+            self._covering[window, hop] = all_events.chosen(self.first <= end)
         return self._covering[window, hop]
 
     def _end(self, window: int | None, hop: int | None) -> Ints:
         if window is None or hop is None:
             return np.repeat(self.questions.bounds[1:], np.diff(self._bounds))
         starts = window_start(self.questions.times, window, hop)
-        gone = _events_before(self.questions, self._bounds, self.times, starts)
-        return count_up_to(gone, len(self.rows))
+        expired = _events_before(self.questions, self._bounds, self.times, starts)
+        return count_up_to(expired, len(self.rows))
 
 
 @dataclass(frozen=True)
 class Covering:
-    """Events that count for some question: their intervals, positions in the history, and rows."""
+    """Events visible to at least one query, with their intervals, history positions and rows."""
 
     intervals: Intervals
     events: Ints | slice
     rows: Ints
 
-    def chosen(self, which: Mask | Ints) -> Covering:
-        """Some of them, by a mask or by their positions."""
-        if which.dtype == bool and which.all():
+    def chosen(self, selection: Mask | Ints) -> Covering:
+        """Returns the events selected by a mask or by indices."""
+        if selection.dtype == bool and selection.all():
             return self
-        places: Ints = np.flatnonzero(which) if which.dtype == bool else np.asarray(which)
-        events = places if isinstance(self.events, slice) else self.events[places]
-        return Covering(self.intervals.chosen(places), events, self.rows[places])
+        indices: Ints = (
+            np.flatnonzero(selection) if selection.dtype == bool else np.asarray(selection)
+        )
+        events = indices if isinstance(self.events, slice) else self.events[indices]
+        return Covering(self.intervals.chosen(indices), events, self.rows[indices])
 
     def over(self, intervals: Intervals) -> Covering:
-        """The same events with other intervals."""
+        """Returns a copy with different intervals."""
         return Covering(intervals, self.events, self.rows)
 
     @cached_property
     def latest(self) -> Ints:
-        """The last of these events that counts for each question; −1 if none does."""
+        """The index of the last event that each query sees, or −1 if it sees none."""
         return latest(self.intervals)
 
     @cached_property
@@ -117,7 +119,7 @@ class Covering:
 
 
 def _ordered(codes: Ints, times: Ints) -> Ints:
-    """The events of known entities in order of entity and time."""
+    """Returns the row indices of the queried entities' events, sorted by entity and time."""
     if not len(codes) or int(codes.min()) >= 0:
         return by_code_and_time(codes, times)
     rows = np.flatnonzero(codes >= 0)
@@ -142,22 +144,22 @@ def _order_ties(rows: Ints, codes: Ints, times: Ints, moments: Moments) -> Mask:
 
 
 def _wait(
-    first: Ints, codes: Ints, times: Ints, entered: Ints, questions: Questions, inclusive: bool
+    first: Ints, codes: Ints, times: Ints, entered: Ints, queries: Questions, inclusive: bool
 ) -> None:
-    """Moves, in place, the first question of events that count only after they happened."""
+    """Updates ``first`` in place for events that become available after their event time."""
     late = np.flatnonzero(entered > times)
     if len(late):
-        end = questions.bounds[codes[late] + 1]
+        end = queries.bounds[codes[late] + 1]
         first[late] = place_within(
-            questions.times, first[late], end, entered[late], after_equal=not inclusive
+            queries.times, first[late], end, entered[late], after_equal=not inclusive
         )
 
 
 def _events_before(
-    questions: Questions, bounds: Ints, times: Ints, moments: Ints, *, after_equal: bool = False
+    queries: Questions, bounds: Ints, times: Ints, moments: Ints, *, after_equal: bool = False
 ) -> Ints:
-    """The number of events before a time given by question, including those of earlier entities."""
-    low, high = bounds[questions.codes], bounds[questions.codes + 1]
+    """Counts the events before each query's time, including earlier entities' events."""
+    low, high = bounds[queries.codes], bounds[queries.codes + 1]
     return place_within(times, low, high, moments, after_equal=after_equal)
 
 

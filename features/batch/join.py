@@ -1,4 +1,4 @@
-"""Joins the features of single views into the result of a service, for every row of a spine."""
+"""Joins the features of a service's views onto every row of a spine."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ def join_in_memory(
     inclusive: bool = False,
     bad: BadValues | None = None,
 ) -> pa.Table:
-    """The spine's columns and rows, in order, then one column ``view__feature`` per output.
+    """Returns the spine, in its original order, with a ``view__feature`` column per output.
 
-    ``sources`` are the events by source name. Errors and NaN are counted in ``bad``. Raises
-    BadInput for a spine that does not fit.
+    ``sources`` maps source names to events. Errors and NaNs are counted in ``bad``. Raises BadInput
+    if a spine column is missing or has the wrong type.
     """
     declared = {view.view.source.name: view.view.source for view in plan.views}
     events = {name: counting(sources[name], source) for name, source in declared.items()}
@@ -48,7 +48,7 @@ def join_in_memory(
 
 
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:
-    """The columns of a spine that the kernel needs: the view's keys, and the time as ``AS_OF``.
+    """Extracts the view's key columns from a spine, plus the time as ``AS_OF``.
 
     Raises BadInput for a key or time of another type; types are never cast.
     """
@@ -61,9 +61,9 @@ def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa
 
 
 def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
-    """A column of the spine in its declared type. Raises BadInput if it has another type."""
+    """Returns a spine column in its declared type. Raises BadInput on a type mismatch."""
     if name not in spine.column_names:
-        raise BadInput(f"the spine has no column {name!r}", "Add it, or name another column.")
+        raise BadInput(f"the spine has no column {name!r}", "Add it, or use another column.")
     column = spine.column(name)
     if pa.types.is_null(column.type):
         return pa.nulls(spine.num_rows, to_arrow(dtype))
@@ -81,15 +81,17 @@ def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
 
 
 def stored_table(plan: ServicePlan, view: ViewPlan, features: AsOf) -> pa.Table:
-    """A view's features as a table, with the errors of those that a request view reads."""
+    """Returns a view's features, plus error masks for the features that request views read."""
     rows = len(next(iter(features.columns.values())))
-    read = {name for request in plan.requests for _, e in request.derived for name in e.names()}
-    marks = {
+    referenced = {
+        name for request in plan.requests for _, e in request.derived for name in e.names()
+    }
+    error_masks = {
         f"{_ERROR}{name}": pa.array(features.errors.get(name, np.zeros(rows, dtype=bool)))
         for name in view.features
-        if f"@{view.role}:{name}" in read
+        if f"@{view.role}:{name}" in referenced
     }
-    return pa.table({**features.columns, **marks})
+    return pa.table({**features.columns, **error_masks})
 
 
 def assemble(
@@ -99,7 +101,7 @@ def assemble(
     stored: Mapping[str, pa.Table],
     bad: BadValues | None = None,
 ) -> pa.Table:
-    """Adds the features of views (by role, in the order of the spine) and of requests to a spine.
+    """Appends stored features (keyed by role, in spine order) and request features to a spine.
 
     Errors and NaN of request views are counted in ``bad``. Raises BadInput if the spine already
     has a column with the name of a feature.
@@ -118,11 +120,11 @@ def assemble(
         fields = request.view.request.items()
         columns = {name: spine_column(spine, name, dtype) for name, dtype in fields}
         columns |= {name: features[name] for name in request.schema if name in features}
-        own_errors = dict(errors)
+        request_errors = dict(errors)
         for name, expr in request.derived:
-            values, mask = derive(expr, request.schema, columns, own_errors, q)
+            values, mask = derive(expr, request.schema, columns, request_errors, q)
             if mask is not None:
-                own_errors[name] = errors[f"{request.view.name}:{name}"] = mask
+                request_errors[name] = errors[f"{request.view.name}:{name}"] = mask
             columns[f"@{name}"] = features[f"@{request.view.name}:{name}"] = values
             if bad is not None:
                 masks = {} if mask is None else {name: mask}

@@ -1,4 +1,4 @@
-"""Computes the features of a view as of every row of a spine, in one vectorised pass."""
+"""Computes the features of a view as of every row of a spine, in one vectorized pass."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ AS_OF = "__as_of"
 
 @dataclass(frozen=True, slots=True)
 class AsOf:
-    """Features as of every row: columns by feature, and where one could not be computed."""
+    """Point-in-time feature columns, with masks for the values that could not be computed."""
 
     columns: dict[str, pa.Array]
     errors: dict[str, Mask]
@@ -45,7 +45,7 @@ def features_as_of(
     lag: int = 0,
     known_from: Ints | None = None,
 ) -> AsOf:
-    """The view's features for each row of a spine (key columns and ``AS_OF``), in its order.
+    """Computes a view's features for each spine row (key columns and ``AS_OF``), in order.
 
     ``events`` has the plan's source columns. ``inclusive`` also counts events at exactly that time.
     ``lag`` (µs) is how much later than ``AS_OF`` the row itself is. A row without a key or a time
@@ -62,22 +62,22 @@ def features_as_of(
         events = whole_facts(events, plan.view)
         known_from = micros(events.column(plan.view.source.available_at))
     times = spine.column(AS_OF).combine_chunks()
-    questions, block, history = _placed(plan, events, known_from, spine, times, inclusive)
+    queries, block, history = _placed(plan, events, known_from, spine, times, inclusive)
     rows = spine.num_rows
     columns, errors = {}, {}
     for slot, result in _answers(ViewAlgebra(plan.view, plan.aggregations), block, history):
         dtype = to_arrow(plan.dtypes[slot.name])
-        columns[slot.name] = questions.spread(result.values.cast(dtype), rows)
+        columns[slot.name] = queries.spread(result.values.cast(dtype), rows)
         if result.errors is not None:
-            errors[slot.name] = questions.spread_mask(result.errors, rows)
+            errors[slot.name] = queries.spread_mask(result.errors, rows)
     q = times if lag == 0 else pc.add(times, pa.scalar(lag, pa.duration("us")))
-    answered = questions.spread_mask(np.ones(questions.size, dtype=bool), rows)
+    has_query = queries.spread_mask(np.ones(queries.size, dtype=bool), rows)
     for name, expr in plan.derived:
-        read = {f"@{feature}": column for feature, column in columns.items()}
-        values, wrong = derive(expr, plan.schema, read, errors, q)
-        columns[name] = pc.if_else(pa.array(answered), values, pa.scalar(None, values.type))
-        if wrong is not None:
-            errors[name] = wrong & answered
+        inputs = {f"@{feature}": column for feature, column in columns.items()}
+        values, error_mask = derive(expr, plan.schema, inputs, errors, q)
+        columns[name] = pc.if_else(pa.array(has_query), values, pa.scalar(None, values.type))
+        if error_mask is not None:
+            errors[name] = error_mask & has_query
     names = plan.features
     return AsOf({n: columns[n] for n in names}, {n: errors[n] for n in names if n in errors})
 
@@ -89,9 +89,10 @@ def derive(
     errors: Mapping[str, Mask],
     q: pa.Array,
 ) -> tuple[pa.Array, Mask | None]:
-    """A derived feature, and where it is an error: by itself, or because a value it reads is one.
+    """Computes a derived feature and its error mask.
 
-    ``errors`` are by feature. An error is null.
+    A row is an error if the expression fails or one of its inputs is an error. ``errors`` maps
+    input features to their masks. Error values are null.
     """
     result = compile_columns(expr, schema)(columns, q)
     masks = [errors[name] for name in read_features(expr) if name in errors]
@@ -111,20 +112,20 @@ def _placed(
     times: pa.Array,
     inclusive: bool,
 ) -> tuple[Questions, pa.Table, History]:
-    """The questions of a spine, the events that may count for them, and the events' history."""
+    """Returns a spine's queries, the events relevant to them, and the sorted event history."""
     source = plan.view.source
     keys = typed_columns(events, source, plan.view.entity.keys)
     spine_keys = [spine.column(name).combine_chunks() for name in plan.key_columns]
-    of_spine, of_events, entities = entity_codes(spine_keys, list(keys.values()))
+    spine_codes, event_codes, entities = entity_codes(spine_keys, list(keys.values()))
     valid = np.asarray(times.is_valid().to_numpy(zero_copy_only=False))
-    questions = Questions(of_spine, numbers_of(times), valid, entities)
-    if 2 * np.count_nonzero(of_events >= 0) < len(of_events):
+    queries = Questions(spine_codes, numbers_of(times), valid, entities)
+    if 2 * np.count_nonzero(event_codes >= 0) < len(event_codes):
         # Most events are of entities that the spine does not have: drop them before computing.
-        rows = np.flatnonzero(of_events >= 0)
+        rows = np.flatnonzero(event_codes >= 0)
         events = events.take(pa.array(rows))
-        of_events, known_from = of_events[rows], known_from[rows]
+        event_codes, known_from = event_codes[rows], known_from[rows]
     moments = _moments(source, events, known_from)
-    return questions, events, History.of(of_events, moments, questions, inclusive=inclusive)
+    return queries, events, History.of(event_codes, moments, queries, inclusive=inclusive)
 
 
 def _moments(source: Source, events: pa.Table, known_from: Ints) -> Moments:
@@ -133,15 +134,15 @@ def _moments(source: Source, events: pa.Table, known_from: Ints) -> Moments:
         sequence = typed_columns(events, source, [source.sequence])[source.sequence]
     happened = micros(events.column(source.event_time))
     available = micros(events.column(source.available_at))
-    waits = (known_from > happened).any()
-    entered = np.maximum(happened, known_from) if waits else happened
+    has_delays = (known_from > happened).any()
+    entered = np.maximum(happened, known_from) if has_delays else happened
     return Moments(happened, available, entered, sequence)
 
 
 def _answers(
     algebra: ViewAlgebra, events: pa.Table, history: History
 ) -> Iterator[tuple[CompiledAggregation, Finished]]:
-    """Every aggregation as of every question; those of one expression and window share work."""
+    """Yields each aggregation's results, sharing work within an expression and window."""
     columns = typed_columns(events, algebra.source, algebra.columns)
     for windows in _by_expression(algebra.slots):
         inputs = windows[0][0].take(columns, events.num_rows)
@@ -153,9 +154,9 @@ def _answers(
 
 
 def _by_expression(slots: Sequence[CompiledAggregation]) -> list[list[list[CompiledAggregation]]]:
-    """The aggregations, grouped by the values and events that they take, then by window."""
+    """Groups aggregations by their input expression and filter, then by window."""
     groups: dict[Aggregation, dict[int | None, list[CompiledAggregation]]] = {}
     for slot in slots:
-        takes = replace(slot.spec, kind="", k=None, quantiles=(), window=None)
-        groups.setdefault(takes, {}).setdefault(slot.window, []).append(slot)
+        input_spec = replace(slot.spec, kind="", k=None, quantiles=(), window=None)
+        groups.setdefault(input_spec, {}).setdefault(slot.window, []).append(slot)
     return [list(windows.values()) for windows in groups.values()]

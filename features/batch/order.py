@@ -16,7 +16,7 @@ _BLOCK = 1 << 18
 
 
 def by_code_and_time(codes: Ints, times: Ints) -> Ints:
-    """The rows in order of (code, time); equal pairs keep the order of their rows.
+    """Returns the indices that stably sort rows by (code, time).
 
     Codes are not negative; times are µs of any sign. Sorting values is several times faster than
     sorting indices, so each row number is packed below the upper bits of its key. Rows whose order
@@ -45,13 +45,13 @@ def by_code_and_time(codes: Ints, times: Ints) -> Ints:
 
 
 def by_pair(codes: Ints, numbers: Ints) -> tuple[Ints, Ints]:
-    """The rows in order of (code, number), and in that order the number of each pair, from 0."""
+    """Returns the indices that sort rows by (code, number), and each sorted row's pair id."""
     order = by_code_and_time(codes, numbers)
     return order, np.cumsum(_changes(codes[order], numbers[order]))
 
 
 def run_starts(*columns: Ints) -> Ints:
-    """Where each run of rows begins that are equal in all columns."""
+    """Returns the start index of each run of identical rows."""
     is_start = _changes(*columns)
     is_start[:1] = True
     return np.flatnonzero(is_start)
@@ -74,13 +74,13 @@ def _joined(packed: Ints, row_bits: int) -> Mask:
     return joined
 
 
-def blocks(size: int, most: int = _BLOCK) -> Iterator[slice]:
-    """Slices of at most ``most`` of ``size`` rows."""
-    return (slice(i, min(i + most, size)) for i in range(0, size, most))
+def blocks(size: int, max_rows: int = _BLOCK) -> Iterator[slice]:
+    """Splits ``size`` rows into slices of at most ``max_rows`` rows."""
+    return (slice(i, min(i + max_rows, size)) for i in range(0, size, max_rows))
 
 
 def resort_runs(order: Ints, joined: Mask, keys: Callable[[Ints], Sequence[Ints | Mask]]) -> None:
-    """Sorts, in place, the runs of an order in which ``joined`` ties each row to the one before.
+    """Sorts runs of tied rows in place. ``joined`` marks rows tied with the previous row.
 
     ``keys`` returns the keys of some rows, the least significant first as in ``lexsort``. Rows with
     equal keys keep their order.
@@ -88,10 +88,10 @@ def resort_runs(order: Ints, joined: Mask, keys: Callable[[Ints], Sequence[Ints 
     member = np.zeros(len(order), dtype=bool)
     member[1:] = joined
     member[:-1] |= joined
-    places = np.flatnonzero(member)
-    if len(places):
+    positions = np.flatnonzero(member)
+    if len(positions):
         starts = np.ones(len(order), dtype=bool)
         starts[1:] = ~joined
-        run = np.cumsum(starts[places])
-        rows = order[places]
-        order[places] = rows[np.lexsort((*keys(rows), run))]
+        run = np.cumsum(starts[positions])
+        rows = order[positions]
+        order[positions] = rows[np.lexsort((*keys(rows), run))]

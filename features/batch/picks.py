@@ -18,24 +18,24 @@ _SIGN = np.int64(np.iinfo(np.int64).max)
 
 
 def extreme(kind: str, intervals: Intervals, values: pa.Array) -> Finished:
-    """The smallest or largest of values without nulls; NaN if one of them is NaN."""
+    """Returns the minimum or maximum per query. Values must not be null; NaN propagates."""
     is_float = pa.types.is_floating(values.type)
     if is_float and (is_nan := np.isnan(values.to_numpy(zero_copy_only=False))).any():
         others = extreme(kind, intervals.chosen(~is_nan), values.filter(pa.array(~is_nan)))
         has_nan = covering.count(intervals.chosen(is_nan)) > 0
         nan = pa.scalar(float("nan"), values.type)
         return Finished(pc.if_else(pa.array(has_nan), nan, others.values))
-    texts = None
+    dictionary = None
     if pa.types.is_string(values.type):
-        texts = values.unique()
-        texts = texts.take(pc.sort_indices(texts))
-    keys = numbers_or_ranks(values, texts)
+        dictionary = values.unique()
+        dictionary = dictionary.take(pc.sort_indices(dictionary))
+    keys = numbers_or_ranks(values, dictionary)
     is_covered = covering.count(intervals) > 0
     if kind == "min":
         best = ~covering.greatest(intervals, ~keys)
     else:
         best = covering.greatest(intervals, keys)
-    return Finished(_values(best, is_covered, texts, values.type))
+    return Finished(_values(best, is_covered, dictionary, values.type))
 
 
 def _flipped(bits: Ints) -> Ints:
@@ -43,9 +43,11 @@ def _flipped(bits: Ints) -> Ints:
     return bits ^ ((bits >> 63) & _SIGN)
 
 
-def _values(keys: Ints, is_covered: Mask, texts: pa.Array | None, kind: pa.DataType) -> pa.Array:
-    if texts is not None:
-        return texts.take(pa.array(np.where(is_covered, keys, 0), mask=~is_covered))
+def _values(
+    keys: Ints, is_covered: Mask, dictionary: pa.Array | None, kind: pa.DataType
+) -> pa.Array:
+    if dictionary is not None:
+        return dictionary.take(pa.array(np.where(is_covered, keys, 0), mask=~is_covered))
     numbers: npt.NDArray[Any] = np.where(is_covered, keys, 0)
     if pa.types.is_floating(kind):
         return pa.array(_flipped(numbers).view(np.float64), mask=~is_covered)
@@ -55,7 +57,7 @@ def _values(keys: Ints, is_covered: Mask, texts: pa.Array | None, kind: pa.DataT
 
 
 def values_at(rows: pa.Array, values: pa.Array) -> pa.Array:
-    """The values of some rows, null for a null row, and 0.0 for −0.0, in lists too."""
+    """Takes values by row index, normalizing −0.0 to 0.0 (also in lists). Nulls stay null."""
     values = values.take(rows)
     if pa.types.is_floating(values.type):
         return pc.add(values, 0.0)
@@ -66,15 +68,15 @@ def values_at(rows: pa.Array, values: pa.Array) -> pa.Array:
 
 
 def end_events(kind: str, k: int, intervals: Intervals) -> Ints:
-    """The first or last ``k`` events, as (questions, k); missing ones are −1.
+    """Returns the first or last ``k`` event indices, shaped (queries, k) and padded with −1.
 
     The events must be sorted from first to last.
     """
     runs = intervals.runs()
     if runs is not None:
         low, high = (bound[:, None] for bound in runs)
-        place = high - 1 - np.arange(k) if kind == "last" else low + np.arange(k)
-        return np.where((place >= low) & (place < high), place, -1)
+        indices = high - 1 - np.arange(k) if kind == "last" else low + np.arange(k)
+        return np.where((indices >= low) & (indices < high), indices, -1)
     ranks = np.arange(len(intervals.first))
     if kind == "last":
         return covering.best(intervals, ranks, k)
@@ -94,7 +96,7 @@ def top(k: int, intervals: Intervals, values: pa.Array) -> Finished:
 
 
 def value_ranks(values: pa.Array) -> Ints:
-    """Numbers with the order of the values; NaN is lowest, strings compare by code point.
+    """Returns integer sort keys. NaN sorts first, and strings compare by code point.
 
     Lists compare by their elements, in which null is lowest.
     """
@@ -105,13 +107,15 @@ def value_ranks(values: pa.Array) -> Ints:
     return numbers_or_ranks(sortable(values))
 
 
-def numbers_or_ranks(values: pa.Array, texts: pa.Array | None = None) -> Ints:
-    """Numbers and times as they are, strings as their rank among all ``texts``; null is 0."""
+def numbers_or_ranks(values: pa.Array, dictionary: pa.Array | None = None) -> Ints:
+    """Converts values to int64 sort keys, ranking strings within ``dictionary``. Null is 0."""
     if pa.types.is_string(values.type) or pa.types.is_large_binary(values.type):
-        if texts is None:
-            texts = values.unique().drop_null()
-            texts = texts.take(pc.sort_indices(texts))
-        return numbers_of(pc.index_in(values, value_set=texts, skip_nulls=True).cast(pa.int64()))
+        if dictionary is None:
+            dictionary = values.unique().drop_null()
+            dictionary = dictionary.take(pc.sort_indices(dictionary))
+        return numbers_of(
+            pc.index_in(values, value_set=dictionary, skip_nulls=True).cast(pa.int64())
+        )
     if pa.types.is_boolean(values.type):
         values = values.cast(pa.int8())
     if pa.types.is_floating(values.type):
@@ -121,9 +125,9 @@ def numbers_or_ranks(values: pa.Array, texts: pa.Array | None = None) -> Ints:
 
 
 def as_lists(events: Ints, values: pa.Array) -> pa.Array:
-    """The values of events, given as (questions, k) with −1 for missing ones, as lists or null."""
-    is_there = events >= 0
-    sizes = is_there.sum(axis=1)
+    """Converts event indices (queries, k), padded with −1, to value lists; null if empty."""
+    is_present = events >= 0
+    sizes = is_present.sum(axis=1)
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
-    flat = values_at(pa.array(events[is_there]), values)
+    flat = values_at(pa.array(events[is_present]), values)
     return pa.ListArray.from_arrays(pa.array(offsets), flat, mask=pa.array(sizes == 0))

@@ -1,9 +1,9 @@
-"""The questions of a spine, and the intervals of questions for which events count.
+"""A spine's queries, and the interval of queries that sees each event.
 
-A question is a row of the spine with a key and a time. Questions are sorted by (entity, time), so
+A query is a spine row with a key and a time. Queries are sorted by (entity, time), so
 an event counts for a run of them: from the first after both its event time and its available time
-to the last before its hop leaves the window. Every event is therefore an interval of question
-numbers, and an aggregation is a sum or an extreme over the intervals that cover a question.
+to the last before its hop leaves the window. Every event is therefore an interval of query
+numbers, and an aggregation is a sum or an extreme over the intervals that cover a query.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ Mask = npt.NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class Intervals:
-    """Events as half-open intervals ``[first, end)`` of question numbers; ``size`` questions.
+    """Events as half-open intervals ``[first, end)`` of query indices; ``size`` queries.
 
-    ``first`` is at most ``end``; if they are equal, the event counts for no question. Events are
+    ``first`` is at most ``end``; if they are equal, the event counts for no query. Events are
     sorted by entity, then by event time, so within an entity ``end`` never decreases.
     """
 
@@ -35,12 +35,12 @@ class Intervals:
     end: Ints
     size: int
 
-    def chosen(self, which: Mask | Ints) -> Intervals:
-        """Some of them, in the same order."""
-        return Intervals(self.first[which], self.end[which], self.size)
+    def chosen(self, selection: Mask | Ints) -> Intervals:
+        """Returns the intervals selected by a mask or by indices."""
+        return Intervals(self.first[selection], self.end[selection], self.size)
 
     def runs(self) -> tuple[Ints, Ints] | None:
-        """The run of events ``[low, high)`` that covers each question; None if not all are runs."""
+        """Returns each query's event range ``[low, high)``, or None if not contiguous."""
         if not (_is_sorted(self.first) and _is_sorted(self.end)):
             return None
         return count_up_to(self.end, self.size), count_up_to(self.first, self.size)
@@ -51,7 +51,7 @@ def _is_sorted(numbers: Ints) -> bool:
 
 
 def count_up_to(numbers: Ints, size: int) -> Ints:
-    """How many of the numbers are at most 0, 1, …, size − 1."""
+    """For each i in ``range(size)``, counts the numbers that are at most i."""
     counts = np.bincount(numbers, minlength=size + 1)[:size]
     return np.cumsum(counts, out=counts)
 
@@ -59,8 +59,8 @@ def count_up_to(numbers: Ints, size: int) -> Ints:
 class Questions:
     """The rows of a spine that have a key and a time, sorted.
 
-    ``codes`` are the numbers of their entities, ``times`` UTC µs. ``bounds`` are the first question
-    of every entity, followed by the number of questions. The constructor takes all rows of the
+    ``codes`` are the numbers of their entities, ``times`` UTC µs. ``bounds`` are the first query
+    of every entity, followed by the number of queries. The constructor takes all rows of the
     spine; rows without an entity have the code −1.
     """
 
@@ -74,56 +74,59 @@ class Questions:
         self._place: pa.Array | None = None
 
     def spread(self, values: pa.Array, rows: int) -> pa.Array:
-        """Spreads values by question over the rows of the spine; null for rows without one."""
+        """Scatters per-query values to spine rows. Rows without a query are null."""
         if self._place is None:
-            place = np.full(rows, -1, dtype=np.int64)
-            place[self.rows] = np.arange(self.size)
-            self._place = pa.array(place, mask=place < 0)
+            indices = np.full(rows, -1, dtype=np.int64)
+            indices[self.rows] = np.arange(self.size)
+            self._place = pa.array(indices, mask=indices < 0)
         return values.take(self._place)
 
     def spread_mask(self, mask: Mask, rows: int) -> Mask:
-        """The same for a mask; false for rows without a question."""
+        """Scatters a per-query mask to spine rows. Rows without a query are false."""
         spread = np.zeros(rows, dtype=bool)
         spread[self.rows] = mask
         return spread
 
 
 def bounds_of(codes: Ints, entities: int) -> Ints:
-    """Where each entity begins among sorted codes, followed by the number of codes."""
+    """Returns each entity's start index in the sorted codes, followed by the total length."""
     return np.searchsorted(codes, np.arange(entities + 1))
 
 
 def place_within(
-    times: Ints, low: Ints, high: Ints, moments: Ints, *, after_equal: bool = False
+    times: Ints, low: Ints, high: Ints, targets: Ints, *, after_equal: bool = False
 ) -> Ints:
-    """The position of each wanted time between ``low`` and ``high``, where ``times`` are sorted.
+    """Binary-searches for each of ``targets`` in its sorted range ``times[low:high]``.
 
-    It is before equal times, or after them with ``after_equal``.
+    Returns the insertion point before equal times, or after them with ``after_equal``.
     """
     before: Callable[..., Any] = np.less_equal if after_equal else np.less
-    places = low.copy()
+    positions = low.copy()
     longest = int((high - low).max()) if len(low) else 0
     for step in (1 << bit for bit in reversed(range(longest.bit_length()))):
-        last = places + (step - 1)
-        is_passed = (last < high) & before(times.take(last, mode="clip"), moments)
-        places += is_passed * step  # a masked addition takes several times as long
-    return places
+        last = positions + (step - 1)
+        is_passed = (last < high) & before(times.take(last, mode="clip"), targets)
+        positions += is_passed * step  # a masked addition takes several times as long
+    return positions
 
 
 def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, Ints, int]:
-    """The number of the entity in each row of the spine and of the events, and how many there are.
+    """Returns entity codes for the spine rows and the events, and the number of entities.
 
-    −1 means null or unknown. Numbers have the order of the keys, so events that are sorted by key
-    are sorted by number. Both sides must have the same key columns, in order and type.
+    −1 means null or unknown. Codes follow key order, so events sorted by key are also sorted by
+    code. Both sides must have the same key columns, in order and type.
     """
-    of_spine, of_events, size = _codes(spine[0], events[0])
+    spine_codes, event_codes, size = _codes(spine[0], events[0])
     for left, right in zip(spine[1:], events[1:], strict=True):
-        a, b, more = _codes(left, right)
-        of_spine, of_events = _combined(of_spine, a, more), _combined(of_events, b, more)
-        distinct = np.unique(of_spine[of_spine >= 0])
-        of_spine, of_events = _dense(of_spine, distinct), _dense(of_events, distinct)
+        a, b, cardinality = _codes(left, right)
+        spine_codes, event_codes = (
+            _combined(spine_codes, a, cardinality),
+            _combined(event_codes, b, cardinality),
+        )
+        distinct = np.unique(spine_codes[spine_codes >= 0])
+        spine_codes, event_codes = _dense(spine_codes, distinct), _dense(event_codes, distinct)
         size = len(distinct)
-    return of_spine, of_events, size
+    return spine_codes, event_codes, size
 
 
 def _codes(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
@@ -144,12 +147,12 @@ def _combined(left: Ints, right: Ints, size: int) -> Ints:
 def _dense(codes: Ints, distinct: Ints) -> Ints:
     if not len(distinct):
         return np.full(len(codes), -1, dtype=np.int64)
-    place = np.minimum(np.searchsorted(distinct, codes), len(distinct) - 1)
-    return np.where((codes >= 0) & (distinct[place] == codes), place, -1)
+    indices = np.minimum(np.searchsorted(distinct, codes), len(distinct) - 1)
+    return np.where((codes >= 0) & (distinct[indices] == codes), indices, -1)
 
 
 def numbers_of(array: Any) -> Ints:
-    """An Arrow column of integers or times as int64; null is 0."""
+    """Converts an Arrow column of integers or times to int64, with 0 for null."""
     if pa.types.is_timestamp(array.type):
         array = array.cast(pa.int64())
     return np.asarray(pc.fill_null(array, 0).to_numpy(zero_copy_only=False), dtype=np.int64)

@@ -19,7 +19,7 @@ from tondo.features.language.aggregations import Aggregation
 
 
 class Series:
-    """The events of an expression in a window, as of every question.
+    """Aggregates one expression over one window for every query.
 
     ``inputs`` is by row of the history's block. ``ttl`` is in µs; None if a window limits the age.
     """
@@ -35,7 +35,7 @@ class Series:
             self._chosen = self._chosen.chosen(inputs.chosen[self._chosen.rows])
 
     def answer(self, slot: CompiledAggregation) -> Finished:
-        """An aggregation as of every question; expired and failed values are null."""
+        """Computes an aggregation for every query. Expired and failed values are null."""
         grouped = self._inputs.groups is not None
         result = self._by_group(slot) if grouped else self._plain(slot.spec)
         return _with_errors(_without(result, self._old), self._failed)
@@ -96,7 +96,7 @@ class Series:
 
     @cached_property
     def _old(self) -> Mask | None:
-        """Where the newest event that counts is older than the time to live."""
+        """A mask of the queries whose newest event is older than the TTL."""
         if self._ttl is None:
             return None
         newest = self._newest(self._valued(self._chosen))
@@ -134,16 +134,16 @@ class Values:
 
     @cached_property
     def sums(self) -> Sums:
-        """The sums of the values, and what is derived from them."""
+        """The accumulator for sums, means and variances."""
         return Sums(self.intervals, self.column, self.signs)
 
     @property
     def entities(self) -> Ints:
-        """The number of each event's entity."""
+        """Each event's entity code."""
         return self._history.codes[self._covered.events]
 
     def ends(self, kind: str, k: int | None) -> Finished:
-        """The first or last value, or a list of ``k``."""
+        """Returns the first or last value per query, or a list of ``k`` values."""
         covered = self._ordered
         if kind == "last" and k is None:
             return Finished(picks.values_at(covered.latest_rows, self._by_row))
@@ -165,7 +165,7 @@ class Values:
         return self._covered.chosen(order)
 
     def _tied(self) -> Mask:
-        """Whether only its value can order each event against the one before."""
+        """Marks events that tie with the previous event and must be ordered by value."""
         joined = self._history.joined
         if not joined.any():
             return np.zeros(max(len(self._covered.rows) - 1, 0), dtype=bool)
@@ -209,12 +209,12 @@ def _some(signs: Ints | None, covered: Covering) -> Ints | None:
     return None if signs is None else signs[covered.rows]
 
 
-def _without(result: Finished, hidden: Mask | None) -> Finished:
-    if hidden is None:
+def _without(result: Finished, mask: Mask | None) -> Finished:
+    if mask is None:
         return result
-    nothing = pa.scalar(None, result.values.type)
-    values = pc.if_else(pa.array(hidden), nothing, result.values)
-    errors = None if result.errors is None else result.errors & ~hidden
+    null = pa.scalar(None, result.values.type)
+    values = pc.if_else(pa.array(mask), null, result.values)
+    errors = None if result.errors is None else result.errors & ~mask
     return Finished(values, errors)
 
 

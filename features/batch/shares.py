@@ -32,7 +32,7 @@ from tondo.features.values.windows import floor_to, window_start
 
 @dataclass(frozen=True, slots=True)
 class Runs:
-    """Events that an aggregation takes, in runs that begin at ``starts`` and are sorted by time.
+    """An aggregation's input events, in time-sorted runs that begin at ``starts``.
 
     ``rows`` are their positions in ``columns`` and ``values``, where none of their values is null.
     ``times`` are their event times (µs).
@@ -48,7 +48,7 @@ class Runs:
 
     @property
     def ends(self) -> Ints:
-        """Where each run ends."""
+        """The exclusive end index of each run."""
         return np.append(self.starts[1:], len(self.rows))
 
     def numbers(self) -> npt.NDArray[Any]:
@@ -116,16 +116,16 @@ def _ends(runs: Runs) -> list[Partial]:
     sizes = runs.ends - runs.starts
     if runs.slot.spec.kind == "last":
         limits = times[np.maximum(runs.starts, runs.ends - k)]
-        near = times >= np.repeat(limits, sizes)
+        is_candidate = times >= np.repeat(limits, sizes)
     else:
         limits = times[np.minimum(runs.ends, runs.starts + k) - 1]
-        near = times <= np.repeat(limits, sizes)
-    rows = runs.rows[near]
-    places = pa.array(rows)
+        is_candidate = times <= np.repeat(limits, sizes)
+    rows = runs.rows[is_candidate]
+    indices = pa.array(rows)
     names = (runs.source.event_time, runs.source.available_at, runs.source.sequence)
-    some = {name: runs.columns[name].take(places) for name in names if name is not None}
-    values = zip(orders(some, runs.source), _plain(runs, rows), strict=True)
-    starts = np.concatenate([[0], np.cumsum(np.add.reduceat(near, runs.starts))[:-1]])
+    order_columns = {name: runs.columns[name].take(indices) for name in names if name is not None}
+    values = zip(orders(order_columns, runs.source), _plain(runs, rows), strict=True)
+    starts = np.concatenate([[0], np.cumsum(np.add.reduceat(is_candidate, runs.starts))[:-1]])
     return _merged(runs, [((*order, value),) for order, value in values], starts)
 
 
@@ -147,7 +147,7 @@ def _plain(runs: Runs, rows: Ints) -> list[Any]:
 
 
 def _totals(runs: Runs, whole: Whole) -> list[int]:
-    """The sums of integers over each run, of any size."""
+    """Returns each run's sum as an arbitrary-precision integer."""
     lowest, *higher = (runs.sums(digit) for digit in whole.digits())
     totals: list[int] = lowest
     for place, digits in enumerate(higher, 1):
@@ -177,16 +177,16 @@ BY_COLUMN: Mapping[type, Callable[[Runs], list[Partial]]] = {
     Extreme: _extremes,
     Ends: _ends,
 }
-"""The functions by class of the algebra."""
+"""The vectorized implementation for each algebra class."""
 
 
 Share = tuple[int, int, Partial]
-"""An entity's number, a hop (µs), and the block's tile for it."""
+"""An entity index, a hop (µs), and the block's partial tile for that hop."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shares:
-    """The entities of a block, the newest available_at of each (µs), and the shares by aggregation.
+    """A block's entities, their newest available_at (µs), and tile updates per aggregation.
 
     ``waiting`` are events whose event time is after their available_at. They are in no tile yet,
     and not in the other fields.
@@ -204,18 +204,18 @@ class Shares:
 
     def add_to(self, states: Mapping[bytes, EntityState]) -> None:
         """Adds the block to the states; there must be one for every entity in ``touched``."""
-        mine = [states[key] for key in self.keys]
-        for state, newest in zip(mine, self.newest, strict=True):
+        block_states = [states[key] for key in self.keys]
+        for state, newest in zip(block_states, self.newest, strict=True):
             state.newest = max(state.newest, newest)
         for number, shares in enumerate(self.by_slot):
             for entity, hop, tile in shares:
-                mine[entity].merge(number, hop, tile)
+                block_states[entity].merge(number, hop, tile)
         for row in self.waiting:
             states[row.key].add(row)
 
 
 def shares(algebra: ViewAlgebra, events: pa.Table, settled: int | None = None) -> Shares:
-    """The shares of well-formed events; those without a key are ignored.
+    """Computes the tile updates for well-formed events, ignoring events without a key.
 
     ``settled`` is the time (µs) at which the states will be settled. Tiles that are outside all
     windows by then are not computed.
@@ -245,18 +245,18 @@ class _Block:
     entities: Ints
 
     def shares(self, slot: CompiledAggregation, settled: int | None) -> list[Share]:
-        """The shares of one aggregation."""
+        """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
         by_column = BY_COLUMN.get(type(slot.inner))
         is_plain = inputs.failed is None and inputs.groups is None and inputs.signs is None
         if by_column is None or not is_plain:
             return self._one_by_one(slot, inputs)
-        chosen = inputs.chosen[self.rows]
+        mask = inputs.chosen[self.rows]
         if inputs.values is not None and inputs.values.null_count:
-            chosen &= inputs.values.is_valid().to_numpy(zero_copy_only=False)[self.rows]
+            mask &= inputs.values.is_valid().to_numpy(zero_copy_only=False)[self.rows]
         if settled is not None and slot.window is not None and slot.hop is not None:
-            chosen &= self.times[self.rows] >= window_start(settled, slot.window, slot.hop)
-        rows, entities = self.rows[chosen], self.entities[chosen]
+            mask &= self.times[self.rows] >= window_start(settled, slot.window, slot.hop)
+        rows, entities = self.rows[mask], self.entities[mask]
         if not len(rows):
             return []
         times = self.times[rows]
@@ -285,7 +285,7 @@ class _Block:
 def _by_entity(
     columns: list[pa.Array], times: Ints, selected: Mask
 ) -> tuple[Ints, Ints, list[bytes]]:
-    """The selected rows with a key, by entity and time; their entities' numbers; and the keys."""
+    """Sorts selected rows that have a key. Returns the rows, entity indices and keys."""
     codes = np.zeros(len(times), dtype=np.int64)
     for column in columns:
         part = id_codes(column)

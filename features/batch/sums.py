@@ -1,4 +1,4 @@
-"""Exact counts, sums, means and variances as of every question, rounded once."""
+"""Exact counts, sums, means and variances as of every query, rounded once."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ _CALM = 900
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """One value per question; null where ``errors`` is true, as it could not be computed."""
+    """One value per query. ``errors`` marks values that could not be computed and are null."""
 
     values: pa.Array
     errors: Mask | None = None
 
 
 def counted(intervals: Intervals, signs: Ints | None = None) -> Finished:
-    """The number of events that cover each question, minus those that cancel one."""
+    """Counts the events that cover each query, minus retractions."""
     return Finished(pa.array(_count(intervals, signs)))
 
 
@@ -62,36 +62,36 @@ class Sums:
         self._is_float = pa.types.is_floating(values.type)
 
     def sum(self) -> Finished:
-        """The sum; an error for integers if it does not fit into 64 bits."""
+        """Returns the sum per query. An integer sum that overflows 64 bits is an error."""
         if self._is_float:
             return Finished(pa.array(self._float_sums(()), mask=self._counts == 0))
         return _checked_integers(self._totals, self._counts == 0)
 
     def mean(self) -> Finished:
-        """The mean."""
+        """Returns the mean per query, or null without values."""
         return Finished(
             pa.array(self._float_sums((np.maximum(self._counts, 1),)), mask=self._counts == 0)
         )
 
     def variance(self) -> Finished:
-        """The sample variance; null below two values."""
+        """Returns the sample variance, or null with fewer than two values."""
         counts = np.maximum(self._counts, 2)
         exponent = 2 * self._whole.exponent
         squares = _totals(self._intervals, squared(self._whole))
 
-        def some(block: slice) -> Floats:
+        def block_variance(block: slice) -> Floats:
             n = counts[block]
             spread = _spread(n, _some(self._totals, block), _some(squares, block))
             return quotient(settled(spread), exponent, (n, n - 1))
 
-        variances = in_blocks(len(counts), some)
+        variances = in_blocks(len(counts), block_variance)
         if not self._finite.all():
             special = covering.count(self._intervals.chosen(~self._finite)) > 0
             variances = np.where(special, math.nan, variances)
         return Finished(pa.array(variances, mask=self._counts < 2))
 
     def stddev(self) -> Finished:
-        """The sample standard deviation; null below two values."""
+        """Returns the sample standard deviation, or null with fewer than two values."""
         variances = self.variance().values
         roots = np.sqrt(variances.fill_null(0.0).to_numpy(zero_copy_only=False))
         return Finished(pa.array(roots, mask=self._counts < 2))
@@ -129,8 +129,8 @@ class Sums:
     def _with_specials(self, sums: Floats) -> Floats:
         signs = self._signs
         nan, plus, minus = (
-            _count(self._intervals.chosen(which), None if signs is None else signs[which]) > 0
-            for which in (
+            _count(self._intervals.chosen(mask), None if signs is None else signs[mask]) > 0
+            for mask in (
                 np.isnan(self._numbers),
                 np.isposinf(self._numbers),
                 np.isneginf(self._numbers),
@@ -148,7 +148,7 @@ def _totals(intervals: Intervals, whole: Whole, signs: Ints | None = None) -> li
 
 
 def _quotients(totals: Sequence[Ints], exponent: int, divisors: Sequence[Ints]) -> Floats:
-    """The sums of the digits times ``2**exponent``, over all divisors, each rounded once."""
+    """Scales digit sums by ``2**exponent`` and divides by all divisors, rounding once."""
     sums = totals[0]
     small = len(totals) == 1 and (not len(sums) or int(np.abs(sums).max()) <= _EXACT)
     if small and abs(exponent) < _CALM and len(divisors) <= 1:
@@ -178,7 +178,7 @@ def _spread(counts: Ints, totals: Sequence[Ints], squares: Sequence[Ints]) -> li
 
 
 def _checked_integers(totals: Sequence[Ints], empty: Mask) -> Finished:
-    """Sums of digits as int64; an error if they do not fit."""
+    """Combines digit sums into int64 values, marking overflows as errors."""
     sums = np.zeros_like(totals[0])
     for i, total in enumerate(totals):
         sums += total << (BITS * i)  # correct modulo 2**64
@@ -190,6 +190,6 @@ def _checked_integers(totals: Sequence[Ints], empty: Mask) -> Finished:
 def _fits(number: Settled) -> Mask:
     """Whether each number fits into int64; digit 2 begins at bit 52."""
     digits, limit = number.digits, 1 << (63 - 2 * BITS)
-    least = number.negative & (digits[2] == limit) & (digits[:2] == 0).all(axis=0)
-    fits = (digits[2] < limit) | least
+    is_int64_min = number.negative & (digits[2] == limit) & (digits[:2] == 0).all(axis=0)
+    fits = (digits[2] < limit) | is_int64_min
     return np.asarray(fits & (digits[3:] == 0).all(axis=0))

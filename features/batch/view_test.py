@@ -1,4 +1,4 @@
-"""Runs a view on rows in memory, without a lake or cluster, with the code of batch and serving."""
+"""Evaluates a view on in-memory rows with the production code, without a lake or cluster."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _log = logging.getLogger("tondo")
 
 @boundary
 def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]:
-    """The features of one entity at a time; see ``FeatureView.test``.
+    """Computes one entity's features at a point in time; see ``FeatureView.test``.
 
     Raises BadInput for rows that do not fit the source, or a missing key.
     """
@@ -61,7 +61,7 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
 
 @boundary
 def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
-    """The features of one request; see ``RequestView.test``. Raises BadInput for invalid rows."""
+    """Computes a request's features; see ``RequestView.test``. Invalid rows raise BadInput."""
     reads = {name for f in view.features.values() for name in read_features(f) if ":" in name}
     row = read_row("row", row, {*view.request, *reads})
     for name in (*view.request, *sorted(reads)):
@@ -72,7 +72,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     schema |= {f"@{name}": _dtype_of_value(row[name]) for name in reads}
     values = {n: _checked(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     q = _moment(at)
-    wrong: set[str] = set()
+    failed_columns: set[str] = set()
     units = Units(
         view.request,
         {name: quantity_of_test_value(name, row[name], schema[f"@{name}"]) for name in reads},
@@ -82,22 +82,22 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
         expr, column = features[name], f"@{name}"
         schema[column], values[column] = infer(expr, schema), None
         try:
-            if wrong.isdisjoint(expr.names()):
+            if failed_columns.isdisjoint(expr.names()):
                 values[column] = compile_row(expr, schema)(values, q)
                 continue
         except ValueStateError:
             pass
-        wrong.add(column)
+        failed_columns.add(column)
     columns = {n: pa.array([values[f"@{n}"]], to_arrow(schema[f"@{n}"])) for n in view.features}
     return {name: _plain(column) for name, column in columns.items()}
 
 
 def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
-    """The rows as dictionaries. A table that has all that the view reads may have other columns."""
+    """Converts rows to dictionaries. Tables may have extra columns, which are dropped."""
     types = view.source.view_columns
     records = read_rows(rows, types)
     needed = {*view.columns_read(), *view.entity.keys, view.source.event_time}
-    needed = {name for name in needed if not name.startswith("__")}  # others are the platform's
+    needed = {name for name in needed if not name.startswith("__")}  # skip internal columns
     if not (is_table(rows) and records):
         return records
     for name in sorted(needed - records[0].keys()):
@@ -109,32 +109,32 @@ def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
 def _moment(at: Any) -> int:
     moment: int | None = _checked("at", python_value(at), "time")
     if moment is None:
-        raise BadInput(f"at: {at!r} is not a time", "Use a datetime with its time zone.")
+        raise BadInput(f"at: {at!r} is not a time", "Use a datetime with a time zone.")
     earliest, latest = PLAUSIBLE_TIMES
     if isinstance(at, int) and moment % SECOND and earliest < moment * SECOND < latest:
         raise BadInput(
             f"at: {at} looks like seconds, but a number is read as microseconds since 1970",
-            "Use a datetime with its time zone.",
+            "Use a datetime with a time zone.",
         )
     return moment
 
 
-def _checked(place: str, value: Any, dtype: DType, format: Format | None = None) -> Any:
-    """The value as ``checked_value`` returns it, from the forms that ingestion accepts as well."""
+def _checked(field: str, value: Any, dtype: DType, format: Format | None = None) -> Any:
+    """Validates and converts a value, accepting the same forms as ingestion."""
     if dtype.startswith("list<") and isinstance(value, list):
-        return [_checked(place, item, element_of(dtype), format) for item in value]
+        return [_checked(field, item, element_of(dtype), format) for item in value]
     if dtype != "float" and is_nan(value):
         return None
     is_zoned = isinstance(value, datetime) and value.utcoffset() is not None
     if dtype == "time" and isinstance(value, str | date) and not is_zoned:
-        return _parsed_time(place, value, format or Format())
+        return _parsed_time(field, value, format or Format())
     if dtype == "str" and isinstance(value, UUID):
         return str(value)
     if dtype == "float" and isinstance(value, Decimal):
         return float(value)
     if dtype == "int" and isinstance(value, float | Decimal) and _is_whole(value):
         return int(value)
-    return checked_value(place, value, dtype)
+    return checked_value(field, value, dtype)
 
 
 def _is_whole(number: float | Decimal) -> bool:
@@ -142,17 +142,17 @@ def _is_whole(number: float | Decimal) -> bool:
     return -limit <= number < limit and number == int(number)
 
 
-def _parsed_time(place: str, value: str | date, format: Format) -> int | None:
+def _parsed_time(field: str, value: str | date, format: Format) -> int | None:
     try:
-        times = cast_column(Column("rows", place, format=format), pa.array([value]), "time")
+        times = cast_column(Column("rows", field, format=format), pa.array([value]), "time")
     except BadColumn:
         why = (
             "is not time, or has no time zone"
             if isinstance(value, str)
             else "is naive: it has no time zone"
         )
-        hint = "Use a datetime with its time zone, as in tzinfo=UTC."
-        raise BadInput(f"{place}: {value!r} {why}", hint) from None
+        hint = "Use a datetime with a time zone, such as tzinfo=UTC."
+        raise BadInput(f"{field}: {value!r} {why}", hint) from None
     micros: int | None = times[0].value
     return micros
 
@@ -174,11 +174,11 @@ def _dtype_of_value(value: Any) -> DType:
 def events_table(
     source: Source, rows: Sequence[Mapping[str, Any]], types: Mapping[str, DType] | None = None
 ) -> pa.Table:
-    """Rows as a table of these columns, by default the source's; one that a row lacks is null.
+    """Builds a table with ``types`` (default: the source's columns). Missing values are null.
 
     Raises BadInput for a column that the source does not have, and for values of another type.
     """
-    types, happened = types or source.columns, source.event_time
+    types, time_column = types or source.columns, source.event_time
     for row in rows:
         if not isinstance(row, Mapping):
             raise BadInput(f"{row!r} is not a row", "Write each row as {'column': value}.")
@@ -193,7 +193,7 @@ def events_table(
         if name in (HELD_SINCE, ARRIVED):  # each row replaces those before it
             arrays[name] = pa.array(range(ALWAYS, ALWAYS + len(rows)), to_arrow(dtype))
             continue
-        field = happened if name == APPENDED else name
+        field = time_column if name == APPENDED else name
         values = [_checked(field, row.get(field), dtype, source.format) for row in rows]
         arrays[name] = pa.array(values, to_arrow(dtype))
     return pa.table(arrays)
@@ -206,7 +206,7 @@ def _key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tupl
         if len(parts) != len(view.entity.keys):
             raise BadInput(
                 f"{key!r} is not a key of {view.entity.name!r}",
-                f"Give a value for each of {', '.join(view.entity.keys)}.",
+                f"Pass a value for each of {', '.join(view.entity.keys)}.",
             )
         pairs = zip(view.entity.keys, parts, view.entity.types, strict=True)
         return tuple(_checked(name, part, dtype) for name, part, dtype in pairs)

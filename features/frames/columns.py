@@ -1,4 +1,4 @@
-"""Converts one column of rows in memory to Arrow, without changing the meaning of a value.
+"""Converts an in-memory column to Arrow without changing the meaning of any value.
 
 Arrow's own inference is only trusted with values of one kind. Given a mixture, it takes local times
 for UTC, cuts times down to dates, and reads numbers as times.
@@ -33,7 +33,7 @@ from tondo.features.frames.values import (
 from tondo.features.language.units import says_microseconds
 
 CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError, pa.ArrowException)
-"""What Arrow raises for values that it cannot convert."""
+"""The exceptions that Arrow raises for values it cannot convert."""
 _NUMBERS = frozenset({"int", "float"})
 _TIMES = frozenset({"time", "local time", "date", "text"})
 _shown = reprlib.Repr()
@@ -148,7 +148,7 @@ def _cast(values: Any, kind: pa.DataType) -> Any:
 
 
 def _without_views(kind: pa.DataType) -> pa.DataType:
-    """The type with plain text and bytes, because many of Arrow's functions do not take views."""
+    """Replaces string and binary view types, which many Arrow functions don't support."""
     if pa.types.is_string_view(kind):
         return pa.large_string()
     if pa.types.is_binary_view(kind):
@@ -159,7 +159,7 @@ def _without_views(kind: pa.DataType) -> pa.DataType:
 
 
 def _stored_type(kind: pa.DataType) -> pa.DataType:
-    """The type without what Parquet cannot read back: most dictionaries, and lists of one size."""
+    """Replaces types that Parquet cannot round-trip: most dictionaries and fixed-size lists."""
     if pa.types.is_dictionary(kind):
         is_text = kind.value_type in (pa.string(), pa.large_string())
         return kind if is_text else _stored_type(kind.value_type)
@@ -173,12 +173,12 @@ def _stored_part(kind: pa.DataType) -> pa.DataType:
 
 
 def _with_parts(kind: pa.DataType, change: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
-    """A list or struct type in which ``change`` was applied to the types of its parts."""
+    """Applies ``change`` to the child types of a list or struct type."""
     if pa.types.is_struct(kind):
         return pa.struct([field.with_type(change(field.type)) for field in kind])
     if pa.types.is_list(kind) or pa.types.is_large_list(kind):
-        make = pa.list_ if pa.types.is_list(kind) else pa.large_list
-        return make(kind.value_field.with_type(change(kind.value_type)))
+        list_type = pa.list_ if pa.types.is_list(kind) else pa.large_list
+        return list_type(kind.value_field.with_type(change(kind.value_type)))
     return kind
 
 
@@ -219,7 +219,7 @@ def _array(values: Sequence[Any], kinds: set[str]) -> pa.Array | None:
 
 
 def _conversions(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.Array]]:
-    """The ways to convert values of these kinds, the most faithful first."""
+    """Returns candidate converters for these value kinds, least lossy first."""
     nan_as_null = partial(pa.array, from_pandas=True)
     if kinds == {"int"}:
         return [pa.array, nan_as_null, partial(nan_as_null, type=pa.uint64())]
@@ -249,7 +249,7 @@ def _texts(values: Sequence[Any]) -> pa.Array:
 
 
 def _problem(name: str, values: Sequence[Any]) -> BadInput:
-    """The error for the first value that does not fit those before it, found by bisection."""
+    """Builds the error for the first incompatible value, which is found by bisection."""
     good, bad = 0, len(values)
     while bad - good > 1:
         middle = (good + bad) // 2
@@ -258,12 +258,12 @@ def _problem(name: str, values: Sequence[Any]) -> BadInput:
         else:
             good = middle
     value = values[bad - 1]
-    place = f"column {name!r}, row {bad}: {_shown.repr(value)}"
+    prefix = f"column {name!r}, row {bad}: {_shown.repr(value)}"
     if _array([value], _kinds([value])) is None:
         hint = "Use valid text, times, or numbers of at most 64 bits."
-        return BadInput(f"{place} is not a value that features can read", hint)
+        return BadInput(f"{prefix} is not a value that features can read", hint)
     first = next(each for each in values if each is not None and not is_nan(each))
     return BadInput(
-        f"{place} does not have the type of the values before it, such as {_shown.repr(first)}",
-        "Give all values of the column one type, and use None for missing ones.",
+        f"{prefix} has a different type from the values before it, such as {_shown.repr(first)}",
+        "Use one type for the whole column, and None for missing values.",
     )

@@ -1,4 +1,4 @@
-"""Writes rows in memory to a file for the readers, and restores their columns in a result."""
+"""Writes in-memory rows to a file, and restores their original columns in a result."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from tondo.features.reading.names import matched
 
 FILE_NAMES = ("rows.parquet", "rows.json")
 _PROBLEM = b"tondo.problem"
-"""The key in a column's metadata for the reason why features may not read its text."""
+"""The column metadata key that records why features cannot read the column."""
 _ROW = "__row_of_frame"
 _log = logging.getLogger("tondo")
 
 
 def stored_table(frame: Frame) -> pa.Table:
-    """The rows in types that Parquet has. The readers of files skip columns without a name."""
+    """Returns the frame in Parquet-compatible types, omitting unnamed columns."""
     columns = [_untyped_if_empty(column) for column in frame.columns if column.name]
     schema = pa.schema([_field(column) for column in columns])
     return pa.Table.from_arrays([column.stored for column in columns], schema=schema)
 
 
 def _untyped_if_empty(column: FrameColumn) -> FrameColumn:
-    """pandas makes a column without rows float, which must not conflict with its declared type."""
+    """Gives an empty float column the null type, since float is only pandas' default."""
     is_empty_float = not len(column.stored) and pa.types.is_floating(column.stored.type)
     return replace(column, stored=pa.nulls(0)) if is_empty_float else column
 
@@ -45,7 +45,7 @@ def _field(column: FrameColumn) -> pa.Field:
 
 
 def write_frame(frame: Frame, folder: Path) -> Path:
-    """Writes the rows to a file in the folder; without rows and columns, as an empty JSON list."""
+    """Writes a frame to Parquet in ``folder``, or to JSON if it has no rows and no columns."""
     parquet, json = (folder / name for name in FILE_NAMES)
     if not (frame.columns or frame.rows):
         json.write_text("[]")
@@ -57,7 +57,7 @@ def write_frame(frame: Frame, folder: Path) -> Path:
 
 
 def with_views(column: FrameColumn) -> FrameColumn:
-    """The column with text stored as its library holds it.
+    """Restores ``string_view`` storage if the column originally used it.
 
     Ingestion recognizes rows by the bytes of their file, which earlier releases wrote this way.
     """
@@ -69,16 +69,16 @@ def with_views(column: FrameColumn) -> FrameColumn:
     return column
 
 
-def check_readable(place: str, schema: pa.Schema, needed: Iterable[str]) -> None:
-    """Raises BadInput if a needed column of such a file is only text in place of other values."""
+def check_readable(file_name: str, schema: pa.Schema, needed: Iterable[str]) -> None:
+    """Raises BadInput if a required column holds stringified, unconvertible values."""
     marked = {field.name: field.metadata for field in schema if _PROBLEM in (field.metadata or {})}
-    for name in matched(place, needed, schema.names).values() if marked else ():
+    for name in matched(file_name, needed, schema.names).values() if marked else ():
         if name in marked:
             raise BadInput(*orjson.loads(marked[name][_PROBLEM]))
 
 
 def with_row_numbers(frame: Frame) -> Frame:
-    """Adds a column by which ``restored`` finds the rows of a result that leaves some out."""
+    """Adds a row number column, so that a filtered result can be matched to its input."""
     if not frame.columns:
         return frame
     numbers = pa.array(np.arange(frame.rows))
@@ -86,35 +86,35 @@ def with_row_numbers(frame: Frame) -> Frame:
 
 
 def restored(frame: Frame, result: pa.Table) -> pa.Table:
-    """A result that begins with the frame's stored columns, with these as the caller gave them.
+    """Replaces a result's leading columns with the caller's original frame columns.
 
     Columns that were converted for features, such as times from text, stay converted.
     """
     if not frame.columns:
         return result
     positions = result[_ROW] if _ROW in result.column_names else None
-    sent = _as_read(stored_table(frame).schema)
-    names, arrays = result.column_names[: len(sent)], result.columns[: len(sent)]
-    returned = iter(zip(names, arrays, sent.types, strict=True))
+    input_schema = _as_read(stored_table(frame).schema)
+    names, arrays = result.column_names[: len(input_schema)], result.columns[: len(input_schema)]
+    result_columns = iter(zip(names, arrays, input_schema.types, strict=True))
     columns: list[FrameColumn] = []
     for column in frame.columns:
-        name, values, kind = next(returned) if column.name else ("", None, None)
+        name, values, kind = next(result_columns) if column.name else ("", None, None)
         if values is not None and values.type != kind:
             columns.append(FrameColumn(name, values, values))
         elif name != _ROW:
             columns.append(_rows_of(replace(column, name=name), positions))
     for column in columns:
         if column.is_text_copy:
-            _log.warning("Arrow has no type for the values of %r: they are text now", column.name)
+            _log.warning("column %r has no Arrow type, so it was converted to strings", column.name)
     return pa.Table.from_arrays(
-        [*(column.values for column in columns), *result.columns[len(sent) :]],
-        names=[*(column.name for column in columns), *result.column_names[len(sent) :]],
+        [*(column.values for column in columns), *result.columns[len(input_schema) :]],
+        names=[*(column.name for column in columns), *result.column_names[len(input_schema) :]],
         metadata=_pandas_metadata(columns),
     )
 
 
 def _as_read(schema: pa.Schema) -> pa.Schema:
-    """The types that columns have after a trip through Parquet, such as ms for times in seconds."""
+    """Returns the schema after a Parquet round trip, which turns seconds into ms, for example."""
     file = pa.BufferOutputStream()
     pq.write_table(schema.empty_table(), file)
     return pq.read_schema(pa.BufferReader(file.getvalue()))
@@ -126,7 +126,7 @@ def _rows_of(column: FrameColumn, positions: pa.ChunkedArray | None) -> FrameCol
 
 def _pandas_metadata(columns: list[FrameColumn]) -> dict[bytes, bytes] | None:
     """Tells ``to_pandas`` the nullable dtypes, in the format that pandas documents."""
-    described = [
+    entries = [
         {
             "name": column.name,
             "field_name": column.name,
@@ -137,5 +137,5 @@ def _pandas_metadata(columns: list[FrameColumn]) -> dict[bytes, bytes] | None:
         for column in columns
         if column.pandas_type not in ("", "str")
     ]
-    about = {"index_columns": [], "column_indexes": [], "columns": described}
-    return {b"pandas": orjson.dumps(about)} if described else None
+    metadata = {"index_columns": [], "column_indexes": [], "columns": entries}
+    return {b"pandas": orjson.dumps(metadata)} if entries else None

@@ -75,9 +75,9 @@ def is_table(rows: Any) -> bool:
 
 
 def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str, Any]]:
-    """The same rows as ``read_frame`` takes, as dictionaries of Python values.
+    """Converts any input that ``read_frame`` accepts to dictionaries of Python values.
 
-    Raises BadInput, too, if one of the ``needed`` columns (default: all) has values of no one type.
+    Also raises BadInput if a ``needed`` column (default: all) has mixed types.
     """
     if isinstance(rows, Iterable) and not (
         is_table(rows) or isinstance(rows, Mapping | str | bytes)
@@ -96,9 +96,9 @@ def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str
 
 
 def read_row(name: str, row: Any, needed: Collection[str] | None = None) -> dict[str, Any]:
-    """One row as a dictionary of Python values, from a mapping, a series or a table of one row.
+    """Converts a mapping, series or one-row table to a dictionary of Python values.
 
-    ``name`` is the argument that has the row. Raises BadInput for anything else.
+    ``name`` is the argument name to use in errors. Raises BadInput for any other input.
     """
     if is_table(row) and not (is_from("pandas", row, "Series") and _is_pandas_row(row)):
         rows = read_rows(row, needed)
@@ -111,7 +111,7 @@ def read_row(name: str, row: Any, needed: Collection[str] | None = None) -> dict
 
 
 def _in_micros(values: Any) -> Any:
-    """Times rounded down to µs, which is all that Python's datetime has."""
+    """Rounds timestamps down to µs, the precision of Python's datetime."""
     if not (pa.types.is_timestamp(values.type) and values.type.unit == "ns"):
         return values
     micros = [None if ns is None else ns // 1_000 for ns in values.cast(pa.int64()).to_pylist()]
@@ -134,7 +134,7 @@ def _evaluated(rows: Any, evaluate: Any) -> Any:
 
 
 def _name_of(label: Any) -> str:
-    """The name of a column as text, in the form that Arrow gives the labels of pandas."""
+    """Converts a column label to a string, as Arrow does for pandas labels."""
     if isinstance(label, tuple):
         return str(tuple(map(_name_of, label)))
     return label.decode(errors="replace") if isinstance(label, bytes) else str(label)
@@ -142,8 +142,8 @@ def _name_of(label: Any) -> str:
 
 def _of_columns(columns: Sequence[tuple[Any, Any]], rows: int) -> Frame:
     names = [_name_of(label) for label, _ in columns]
-    for twice in sorted(doubled(names)):
-        raise BadInput(f"there are two columns {twice!r}", "Rename or drop one of them.")
+    for duplicate in sorted(doubled(names)):
+        raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop one of them.")
     pairs = zip(names, columns, strict=True)
     return Frame([read_column(name, values) for name, (_, values) in pairs], rows)
 
@@ -175,7 +175,7 @@ def _is_same(column: Any, level: Any) -> bool:
 
 
 def _aligned(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
-    """The columns, with all pandas series in the order of the first one's index."""
+    """Reindexes all pandas series to match the first series' index."""
     series = {n: values for n, values in columns.items() if is_from("pandas", values, "Series")}
     first = next(iter(series), None)
     aligned = dict(columns)
@@ -208,20 +208,20 @@ def _is_pandas_row(series: Any) -> bool:
 
 
 def _pandas_row(series: Any) -> dict[Any, Any]:
-    for twice in sorted(doubled(map(_name_of, series.index))):
-        raise BadInput(f"there are two columns {twice!r}", "Rename or drop one of them.")
+    for duplicate in sorted(doubled(map(_name_of, series.index))):
+        raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop one of them.")
     return {name: None if is_nan(value) else value for name, value in series.items()}
 
 
 def _of_mapping(columns: Mapping[Any, Any]) -> Frame:
-    """Columns by name; or one row, if none of the values is a collection."""
+    """Reads a mapping as columns, or as a single row if none of its values is a collection."""
     single = [name for name, values in columns.items() if not _is_collection(values)]
     if columns and len(single) == len(columns):
         return _of_rows([columns])
     if single:
         raise BadInput(
             f"{single[0]!r} is a single value, but other columns are lists",
-            "Give every column a list of values. For one row, write [{'column': value}].",
+            "Pass a list of values for each column. For one row, write [{'column': value}].",
         )
     if columns and all(isinstance(values, Mapping) for values in columns.values()):
         # As from DataFrame.to_dict(): each column maps the labels of the rows to its values.
@@ -230,14 +230,14 @@ def _of_mapping(columns: Mapping[Any, Any]) -> Frame:
     for name, values in columns.items():
         if isinstance(values, Mapping | set | frozenset):
             what = f"column {name!r} is a {type(values).__name__}, not a list of values"
-            raise BadInput(what, "Give every column a list of values, in the order of the rows.")
+            raise BadInput(what, "Pass a list of values for each column, in row order.")
     sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in _aligned(columns).items()}
     first = next(iter(sized), None)
     for name, values in sized.items():
         if len(values) != len(sized[first]):
             raise BadInput(
                 f"column {name!r} has {len(values)} values, but {first!r} has {len(sized[first])}",
-                "Give every column one value for each row, and None for missing ones.",
+                "Make all columns the same length, and use None for missing values.",
             )
     return _of_columns(list(sized.items()), len(sized[first]) if sized else 0)
 
@@ -256,16 +256,16 @@ def _mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
     mappings = []
     for row in rows:
         if (mapping := _mapping(row)) is None:
-            shown = repr(row)
-            if len(shown) > 80 or "\n" in shown:
-                shown = f"a value of type {type(row).__name__}"
-            raise BadInput(f"{shown} is not a row", _ROW_FORM)
+            description = repr(row)
+            if len(description) > 80 or "\n" in description:
+                description = f"a value of type {type(row).__name__}"
+            raise BadInput(f"{description} is not a row", _ROW_FORM)
         mappings.append(mapping)
     return mappings
 
 
 def _mapping(row: Any) -> Mapping[Any, Any] | None:
-    """A row by the names of its columns, or None if it has no names."""
+    """Converts a row to a mapping, or returns None if its fields have no names."""
     if isinstance(row, Mapping):
         return row
     if is_from("pandas", row, "Series"):

@@ -1,4 +1,4 @@
-"""Converts the scalars of NumPy, pandas and Arrow to Python's own, and tells their kinds apart."""
+"""Converts NumPy, pandas and Arrow scalars to built-in Python types, and classifies them."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def is_from(library: str, value: Any, *classes: str) -> bool:
 
 
 def python_value(value: Any) -> Any:
-    """The value in Python's own types, also inside lists and dictionaries. NA and NaT are None."""
+    """Recursively converts a value to built-in Python types. NA and NaT become None."""
     if type(value) in PLAIN:
         return value
     if type(value).__name__ in _MISSING:

@@ -1,1 +1,1 @@
-"""Tables outside the lake, which Tondo reads where they are; one module for each system."""
+"""External tables that Tondo reads in place, with one module per system."""

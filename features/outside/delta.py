@@ -23,22 +23,22 @@ from tondo.features.outside.table import (
     select,
 )
 
-_HINT = "Check the address, and the credentials in the environment."
+_HINT = "Check the address and the credentials in the environment."
 
 
 class DeltaEvents(OutsideTable):
-    """A Delta table, read with its own engine, which knows deletion vectors and renamed columns."""
+    """A Delta table, read with Delta's engine to support deletion vectors and renamed columns."""
 
     def schema(self) -> pa.Schema:
-        """The columns of the newest version."""
+        """Returns the latest version's schema."""
         return pa.schema(self._table(None).schema())
 
     def latest(self) -> int:
-        """The number of the newest version."""
+        """Returns the latest version number."""
         return self._table(None).version()
 
     def as_of(self, moment: int) -> int:
-        """The version that was the newest at a time."""
+        """Returns the version that was current at the given time."""
         table = self._table(None)
         with reaching(self.address, _HINT, DeltaError):
             first = min(commit["timestamp"] for commit in table.history())
@@ -48,7 +48,7 @@ class DeltaEvents(OutsideTable):
         return table.version()
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
-        """The rows of a version. Files are skipped by their partition and statistics."""
+        """Yields a version's rows, pruning files by partition and statistics."""
         table = self._table(snapshot)
         shape = Shape.of(self.source, pa.schema(table.schema()))
         query = select(shape.needed(types), "t", shape.bounds(where))
@@ -58,21 +58,21 @@ class DeltaEvents(OutsideTable):
                 for batch in pa.RecordBatchReader.from_stream(batches):
                     yield shape.typed(batch, types, self._remarks)
             except pa.ArrowInvalid as error:
-                if "not found" in str(error):  # its files are, but not its log
+                if "not found" in str(error):  # the log entry exists, but its data files are gone
                     raise self._gone(snapshot) from error
                 raise
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
-        """The nulls in some columns, counted by the table's engine."""
+        """Counts the nulls in the given columns with Delta's query engine."""
         table = self._table(snapshot)
         shape = Shape.of(self.source, pa.schema(table.schema()))
         if not shape.keeps_nulls(columns):
             return super().null_counts(snapshot, columns)
         with reaching(self.address, _HINT, DeltaError, pa.ArrowInvalid):
-            answer = QueryBuilder().register("t", table).execute(count_query(shape, columns, "t"))
-            return read_counts(pa.RecordBatchReader.from_stream(answer).read_all(), columns)
+            result = QueryBuilder().register("t", table).execute(count_query(shape, columns, "t"))
+            return read_counts(pa.RecordBatchReader.from_stream(result).read_all(), columns)
 
     def _table(self, version: int | None) -> DeltaTable:
         is_plain = os.environ.get("AWS_ENDPOINT_URL", "").startswith("http://")
@@ -81,7 +81,7 @@ class DeltaEvents(OutsideTable):
             try:
                 return DeltaTable(self.address, version, options)
             except TableNotFoundError:
-                raise NotFound(f"there is no Delta table at {self.address}", _HINT) from None
+                raise NotFound(f"no Delta table found at {self.address}", _HINT) from None
             except DeltaError as error:
                 if version is not None and "version" in str(error).lower():
                     raise self._gone(version) from error
@@ -90,5 +90,5 @@ class DeltaEvents(OutsideTable):
     def _gone(self, version: int) -> NotFound:
         what = f"{self.address} no longer has version {version}"
         return NotFound(
-            what, "Some of its files are missing. VACUUM removes those of old versions."
+            what, "Some of its files are missing. VACUUM deletes the files of old versions."
         )

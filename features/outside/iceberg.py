@@ -1,4 +1,4 @@
-"""Reads Iceberg tables of other tools. Columns are found by their ids, whatever they are called."""
+"""Reads external Iceberg tables. Columns are resolved by field id, so renames are safe."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
 
 
 class IcebergEvents(OutsideTable):
-    """A table in a catalog, or that of a metadata file."""
+    """An Iceberg table, loaded from a catalog or a metadata file."""
 
-    def __init__(self, source: Source, place: Iceberg) -> None:
+    def __init__(self, source: Source, location: Iceberg) -> None:
         super().__init__(source)
-        self._place = place
+        self._place = location
 
     def schema(self) -> pa.Schema:
-        """The columns that the table has now."""
+        """Returns the table's current schema."""
         return schema_to_pyarrow(self._table().schema(), include_field_ids=False)
 
     def latest(self) -> int:
-        """The id of the current snapshot; 0 if the table is empty."""
+        """Returns the current snapshot id, or 0 if the table is empty."""
         snapshot = self._table().current_snapshot()
         return 0 if snapshot is None else snapshot.snapshot_id
 
     def as_of(self, moment: int) -> int:
-        """The id of the snapshot that was the current one at a time; 0 if there was none.
+        """Returns the id of the snapshot that was current at the given time, or 0 if none.
 
         Raises NotFound if that snapshot may have expired.
         """
@@ -51,31 +51,31 @@ class IcebergEvents(OutsideTable):
         if later and _has_expired_between(table, snapshot, table.snapshot_by_id(later[0])):
             raise NotFound(
                 f"{self.address} no longer has its snapshots from that time",
-                "The table's own maintenance has expired them. Use a later time.",
+                "Table maintenance has expired them. Use a later time.",
             )
         return 0 if snapshot is None else snapshot.snapshot_id
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
-        """The rows of a snapshot. Files are skipped by partition and statistics."""
+        """Yields a snapshot's rows, pruning files by partition and statistics."""
         if snapshot == 0:
             return
         table = self._table()
         fields = {field.name: field for field in _fields(table, snapshot)}
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
         shape = Shape.of(self.source, schema)
-        read = Schema(*(fields[name] for name in shape.needed(types)))
-        chosen = _filter(table.schema(), fields, shape.bounds(where))
+        projection = Schema(*(fields[name] for name in shape.needed(types)))
+        row_filter = _filter(table.schema(), fields, shape.bounds(where))
         with reaching(self.address, HINT, Exception):
-            scan = ArrowScan(table.metadata, table.io, read, chosen)
-            # One file at a time: given several, it reads them all before the first is asked for.
-            for task in table.scan(row_filter=chosen, snapshot_id=snapshot).plan_files():
+            scan = ArrowScan(table.metadata, table.io, projection, row_filter)
+            # One file at a time: given several, PyIceberg reads them all up front.
+            for task in table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files():
                 for batch in scan.to_record_batches([task]):
                     yield shape.typed(batch, types, self._remarks)
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
-        """The nulls in some columns, from the statistics of the data files if these are exact."""
+        """Counts the nulls in the given columns, using file statistics if they are exact."""
         if snapshot == 0:
             return NullCounts()
         table = self._table()
@@ -96,14 +96,14 @@ class IcebergEvents(OutsideTable):
         return counts
 
     def _table(self) -> Table:
-        place = self._place
+        location = self._place
         with reaching(self.address, HINT, Exception):
             try:
-                if place.is_file:
-                    return StaticTable.from_metadata(str(place.table), storage_properties())
-                return catalog_called(place.catalog).load_table(place.table)
+                if location.is_file:
+                    return StaticTable.from_metadata(str(location.table), storage_properties())
+                return catalog_called(location.catalog).load_table(location.table)
             except (NoSuchTableError, FileNotFoundError):
-                raise NotFound(f"there is no Iceberg table {place}", HINT) from None
+                raise NotFound(f"Iceberg table {location} not found", HINT) from None
 
 
 def _has_expired_between(table: Table, earlier: Snapshot | None, later: Snapshot | None) -> bool:
@@ -118,30 +118,33 @@ def _has_expired_between(table: Table, earlier: Snapshot | None, later: Snapshot
 
 
 def _fields(table: Table, snapshot: int) -> list[NestedField]:
-    """The columns that can be read of a snapshot: by their names of today, and by those of then."""
+    """Returns a snapshot's readable fields, under both their current and former names."""
     state = table.snapshot_by_id(snapshot)
     if snapshot and state is None:
         what = f"{table.name()[-1]} no longer has snapshot {snapshot}"
-        raise NotFound(what, "The table's own maintenance has expired it.")
-    today = table.schema()
-    then = today if state is None else table.schemas().get(state.schema_id, today)
-    return list({field.name: field for field in (*then.fields, *today.fields)}.values())
+        raise NotFound(what, "Table maintenance has expired it. Use a newer snapshot.")
+    current = table.schema()
+    former = current if state is None else table.schemas().get(state.schema_id, current)
+    return list({field.name: field for field in (*former.fields, *current.fields)}.values())
 
 
 def _filter(
-    today: Schema, fields: Mapping[str, NestedField], where: Sequence[Condition]
+    schema: Schema, fields: Mapping[str, NestedField], where: Sequence[Condition]
 ) -> BooleanExpression:
-    """The conditions on columns that the table still has, by their names of today."""
-    names = {each.column: today.find_column_name(fields[each.column].field_id) for each in where}
+    """Builds a row filter using current column names, skipping dropped columns."""
+    names = {
+        condition.column: schema.find_column_name(fields[condition.column].field_id)
+        for condition in where
+    }
     return pushed(
         [
-            Condition(name, each.operator, _literal(each.value))
-            for each in where
-            if (name := names[each.column]) is not None
+            Condition(name, condition.operator, _literal(condition.value))
+            for condition in where
+            if (name := names[condition.column]) is not None
         ]
     )
 
 
 def _literal(value: Any) -> Any:
-    """Times and days as text, which Iceberg converts to the type of the column."""
+    """Formats times and dates as strings, which Iceberg casts to the column type."""
     return value if isinstance(value, int | str) else value.isoformat()

@@ -1,8 +1,8 @@
 """Reads folders of Parquet files, with Hive partitions.
 
-A folder has no versions. Its snapshot is the time of its newest file (ms since 1970) and a checksum
-of the files until then. So a folder that only got new files can be read as it was, and one whose
-files were changed or removed is noticed.
+A folder has no versions, so its snapshot id combines the newest file's modification time (Unix ms)
+with a checksum of the files up to that time. Earlier snapshots stay readable as long as files are
+only added. Changed or removed files are detected.
 """
 
 from __future__ import annotations
@@ -36,29 +36,29 @@ from tondo.features.values.frozen import FrozenMap
 _BITS = 22
 _SHOWN = 5
 _SUFFIXES = ("", ".parquet", ".parq", ".pq")
-_HINT = "Check the address, and the credentials in the environment."
+_HINT = "Check the address and the credentials in the environment."
 
 
 class ParquetEvents(OutsideTable):
     """A folder of Parquet files, each read as if it were ingested."""
 
     def schema(self) -> pa.Schema:
-        """The columns of the newest file, and those of its folders, which are text."""
+        """Returns the newest file's schema, plus the partition columns as strings."""
         return self._schema(self._current()[-1])
 
     def latest(self) -> int:
-        """The snapshot of all files."""
+        """Returns the snapshot id that covers all current files."""
         return _snapshot(self._current())
 
     def as_of(self, moment: int) -> int:
-        """The snapshot of the files that are no newer than a time."""
+        """Returns the snapshot of the files written at or before the given time."""
         files = [file for file in self._current() if _age(file) <= moment // 1_000]
         if not files:
-            raise NotFound(f"{self.address} had no files then", "Use a later time.")
+            raise NotFound(f"{self.address} had no files at that time", "Use a later time.")
         return _snapshot(files)
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
-        """The rows of a snapshot. Files are skipped by folder, row groups by statistics."""
+        """Yields a snapshot's rows, pruning files by partition and row groups by statistics."""
         files = self._until(snapshot)
         Shape.of(self.source, self._schema(files[-1])).needed(types)
         for file in map(self._file, files):
@@ -71,7 +71,7 @@ class ParquetEvents(OutsideTable):
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
-        """The nulls in some columns, from the footers of the files where these have them."""
+        """Counts the nulls in the given columns, using file footers where possible."""
         counts = NullCounts()
         for file in map(self._file, self._until(snapshot)):
             with reaching(self.address, _HINT, pa.ArrowInvalid):
@@ -95,13 +95,13 @@ class ParquetEvents(OutsideTable):
         return counts
 
     def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
-        """Also names the files that may have rows but are not read."""
+        """Yields conversion warnings, and lists skipped files that may contain rows."""
         yield from super().reading_remarks(snapshot, columns)
         _, root = self._place
         entries = self._entries()
         if newer := sum(_age(file) > snapshot >> _BITS for file in self._data_files(entries)):
             yield (
-                f"{self.address}: left out {newer:,} file{'s' * (newer > 1)} written after the "
+                f"{self.address}: skipped {newer:,} file{'s' * (newer > 1)} written after the "
                 "time of this join. A folder has no history: if a file was rewritten or deleted "
                 "since then, its earlier rows are missing"
             )
@@ -110,19 +110,19 @@ class ParquetEvents(OutsideTable):
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
             more = f" and {len(names) - _SHOWN:,} more" if len(names) > _SHOWN else ""
             yield (
-                f"{self.address}: left out {', '.join(names[:_SHOWN])}{more}. Only files that end "
-                "in .parquet, .parq or .pq, or have no suffix, are read, and no names that begin "
-                "with _ or a dot"
+                f"{self.address}: skipped {', '.join(names[:_SHOWN])}{more}. Only files that end "
+                "in .parquet, .parq or .pq, or have no suffix, are read. Names that start "
+                "with _ or a dot are ignored"
             )
 
     def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
-        """Also the columns in folder names, which the files may contradict."""
+        """Returns ambiguous time columns, and partition columns that files may contradict."""
         files = map(self._file, self._data_files(self._entries()))
         in_folders = {name for file in files for name in file.folders}
         return [*super()._doubtful_columns(columns), *(c for c in columns if c in in_folders)]
 
     def _matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
-        """Whether the values in the names of its folders match."""
+        """Checks whether a file's partition values satisfy the conditions."""
         where = [condition for condition in where if condition.column in file.folders]
         types = {condition.column: self.source.columns[condition.column] for condition in where}
         row = typed(file, Piece({}, 1), types, self.source.format, {}, Remarks())
@@ -135,9 +135,9 @@ class ParquetEvents(OutsideTable):
         if not bounds:
             return None
         path, storage = rows.file.path.as_posix(), rows.file.storage or LocalFileSystem()
-        whole = ds.ParquetFileFormat().make_fragment(path, storage)
+        fragment = ds.ParquetFileFormat().make_fragment(path, storage)
         parts = (expression(bound, schema.field(bound.column).type) for bound in bounds)
-        return [group.id for group in whole.subset(reduce(and_, parts), schema).row_groups]
+        return [group.id for group in fragment.subset(reduce(and_, parts), schema).row_groups]
 
     def _schema(self, info: FileInfo) -> pa.Schema:
         file = self._file(info)
@@ -158,7 +158,7 @@ class ParquetEvents(OutsideTable):
             if "://" not in self.address:
                 return LocalFileSystem(), self.address
             if self.address.startswith("s3://") and os.environ.get("AWS_REGION"):
-                return S3FileSystem(), self.address.removeprefix("s3://")  # asks for no region
+                return S3FileSystem(), self.address.removeprefix("s3://")  # no region lookup
             files, root = FileSystem.from_uri(self.address)
             return files, root
 
@@ -171,7 +171,7 @@ class ParquetEvents(OutsideTable):
         return [info for info in infos if info.type == FileType.File]
 
     def _current(self) -> list[FileInfo]:
-        """The data files. Raises BadInput if a table format has replaced some of them."""
+        """Lists the data files. Raises BadInput if a table format has superseded any."""
         storage, root = self._place
         entries = self._entries()
         data = self._data_files(entries)
@@ -183,11 +183,11 @@ class ParquetEvents(OutsideTable):
         return data
 
     def _data_files(self, entries: Sequence[FileInfo]) -> list[FileInfo]:
-        """The data files among the entries, the oldest first."""
+        """Selects the data files from ``entries``, oldest first."""
         _, root = self._place
         data = [entry for entry in entries if _is_data(root, entry)]
         if not data:
-            raise NotFound(f"there are no Parquet files in {self.address}", _HINT)
+            raise NotFound(f"no Parquet files found in {self.address}", _HINT)
         return sorted(data, key=lambda file: (_age(file), file.path))
 
     def _until(self, snapshot: int) -> list[FileInfo]:
@@ -197,7 +197,7 @@ class ParquetEvents(OutsideTable):
         if not files or _snapshot(files) != snapshot:
             raise NotFound(
                 f"files of {self.address} were changed or removed since it was read",
-                "Only new files leave its earlier state readable.",
+                "Earlier snapshots stay readable only if existing files are left unchanged.",
             )
         return files
 
@@ -208,7 +208,7 @@ def _top(reader: Any) -> pa.Schema:
 
 
 def _footer_nulls(footer: pq.FileMetaData, column: str) -> int | None:
-    """The nulls in a column of single values; None if the writer did not count them."""
+    """Returns a scalar column's null count, or None if the footer doesn't record it."""
     paths = [footer.schema.column(index).path for index in range(footer.num_columns)]
     if column not in paths:
         return None
@@ -226,7 +226,7 @@ def _snapshot(files: Sequence[FileInfo]) -> int:
 
 
 def _age(file: FileInfo) -> int:
-    """When the file was written, in ms since 1970."""
+    """Returns the file's modification time in Unix ms."""
     return int(file.mtime_ns // 1_000_000)
 
 
@@ -246,7 +246,7 @@ def _folders_around(root: str) -> Iterator[PurePosixPath]:
 
 
 def _is_data(root: str, file: FileInfo) -> bool:
-    """Whether it has rows; other files of such folders begin with _ or a dot."""
+    """Checks whether a file is Parquet data. Names starting with _ or a dot are not."""
     parts = file.path[len(root) :].strip("/").split("/")
     suffix = os.path.splitext(file.path)[1].lower()
     return suffix in _SUFFIXES and not any(part.startswith(("_", ".")) for part in parts)

@@ -13,12 +13,12 @@ from tondo.features.errors import DefinitionError
 from tondo.features.values.checks import check_kind, set_fields
 
 _SECRETS = ("password", "pwd", "secret", "token", "sig", "access_key", "account_key")
-_CREDENTIALS = "Leave it out: every system finds its credentials in its usual places."
+_CREDENTIALS = "Remove it, and set credentials in the environment or the driver's config file."
 
 
 @dataclass(frozen=True, slots=True)
 class _Folder:
-    """``path`` is absolute, or an address such as ``s3://bucket/trips``."""
+    """Base class for tables stored in a folder, given as an absolute path or a URL."""
 
     path: str | os.PathLike[str]
 
@@ -31,22 +31,31 @@ class _Folder:
 
 @dataclass(frozen=True, slots=True)
 class Parquet(_Folder):
-    """A folder of Parquet files; subfolders such as ``country=de`` are columns.
+    """A folder of Parquet files. Hive partitions such as ``country=de`` become columns.
 
-    ``path`` is absolute, or an address such as ``s3://bucket/trips``.
+    Args:
+        path: An absolute path, or a URL such as ``s3://bucket/trips``.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class Delta(_Folder):
-    """A Delta table. ``path`` is absolute, or an address such as ``s3://bucket/trips``."""
+    """A Delta table that is read in place.
+
+    Args:
+        path: An absolute path, or a URL such as ``s3://bucket/trips``.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Iceberg:
-    """An Iceberg table: ``namespace.table`` in one of PyIceberg's catalogs, or a metadata file.
+    """An Iceberg table that is read in place.
 
-    A catalog is configured in ``.pyiceberg.yaml`` or by ``PYICEBERG_CATALOG__…`` variables.
+    Configure catalogs in ``.pyiceberg.yaml`` or with ``PYICEBERG_CATALOG__…`` variables.
+
+    Args:
+        table: ``namespace.table``, or the absolute path or URL of a metadata file.
+        catalog: The name of the PyIceberg catalog that contains the table.
     """
 
     table: str | os.PathLike[str]
@@ -58,7 +67,7 @@ class Iceberg:
             set_fields(self, table=_checked_path("Iceberg", self.table))
         elif "." not in str(self.table):
             raise DefinitionError(
-                f"Iceberg: {self.table!r} is not the name of a table",
+                f"Iceberg: {self.table!r} is not a valid table name",
                 "Use namespace.table, or the path of a metadata file.",
             )
 
@@ -75,8 +84,12 @@ class Iceberg:
 class Query:
     """A table or a ``SELECT`` in a database with an ADBC driver, such as PostgreSQL.
 
-    Rows are expected to stay as they are: the latest ``available_at`` says how far a source was
+    Rows must be append-only, because the latest ``available_at`` tracks how far the source has been
     read.
+
+    Args:
+        database: A URL without a password, such as ``postgresql://db.example.com/shop``.
+        sql: A table name or a ``SELECT`` statement.
     """
 
     database: str
@@ -87,17 +100,17 @@ class Query:
         check_kind("Query", "sql", self.sql, str)
         if "://" not in self.database:
             raise DefinitionError(
-                f"Query: {self.database!r} is not the address of a database",
+                f"Query: {self.database!r} is not a database URL",
                 "Use, for example, postgresql://db.example.com/shop.",
             )
         _refuse_secrets("Query", self.database)
         set_fields(self, sql=self.sql.strip().rstrip(";").rstrip())
         if not self.sql:
-            raise DefinitionError("Query: no table and no SELECT", "Name a table, such as trips.")
+            raise DefinitionError("Query: sql is empty", "Pass a table name or a SELECT.")
 
     @property
     def is_table(self) -> bool:
-        """Whether it is the name of a table instead of a ``SELECT``."""
+        """Whether ``sql`` is a table name rather than a ``SELECT``."""
         return len(self.sql.split()) == 1
 
     def __str__(self) -> str:
@@ -106,27 +119,27 @@ class Query:
 
 
 Outside: TypeAlias = Parquet | Delta | Iceberg | Query
-"""A table outside the lake. Its text is its address, which is unique and has no credentials."""
+"""An external table. ``str()`` returns its unique address, which has no credentials."""
 PLACES: tuple[type[Any], ...] = get_args(Outside)
 
 
-def _checked_path(place: str, path: str | os.PathLike[str]) -> str:
-    """The path as text, without a slash at its end. Raises DefinitionError for a relative one."""
-    check_kind(place, "path", path, str | os.PathLike)
+def _checked_path(kind: str, path: str | os.PathLike[str]) -> str:
+    """Returns the path without a trailing slash. Raises DefinitionError if it is relative."""
+    check_kind(kind, "path", path, str | os.PathLike)
     text = os.fspath(path).rstrip("/")
     if "://" not in text and not os.path.isabs(text):
         raise DefinitionError(
-            f"{place}: {text!r} is a relative path, which jobs would look for elsewhere",
-            'Use an absolute one, such as Path(__file__).parent / "trips".',
+            f"{kind}: {text!r} is a relative path, but jobs run in a different directory",
+            'Use an absolute path, such as Path(__file__).parent / "trips".',
         )
-    _refuse_secrets(place, text)
+    _refuse_secrets(kind, text)
     return text
 
 
-def _refuse_secrets(place: str, address: str) -> None:
-    """Raises DefinitionError for an address with a password or the like, without repeating it."""
+def _refuse_secrets(kind: str, address: str) -> None:
+    """Raises DefinitionError if the address contains a secret, without revealing the secret."""
     parts = urlsplit(address)
-    named = [name for name, _ in parse_qsl(parts.query) if name.lower().endswith(_SECRETS)]
-    if "://" in address and (parts.password is not None or named):
-        what = named[0] if named else "a password"
-        raise DefinitionError(f"{place}: the address contains {what}", _CREDENTIALS)
+    secrets = [name for name, _ in parse_qsl(parts.query) if name.lower().endswith(_SECRETS)]
+    if "://" in address and (parts.password is not None or secrets):
+        what = secrets[0] if secrets else "a password"
+        raise DefinitionError(f"{kind}: the address contains {what}", _CREDENTIALS)

@@ -27,7 +27,7 @@ from tondo.features.outside.table import (
     select,
 )
 
-_HINT = "Check the address. Passwords belong where the database's own tools look for them."
+_HINT = "Check the address. Set the password where the driver looks for it, such as ~/.pgpass."
 _IN_FILES = ("duckdb", "sqlite")
 """Databases whose driver wants a path instead of an address."""
 
@@ -35,37 +35,37 @@ _QUOTES = '"`'
 
 
 class QueryEvents(OutsideTable):
-    """A query without versions, whose rows stay as they are.
+    """An unversioned, append-only database table or query.
 
     Its snapshot is the latest ``available_at`` (UTC µs), and 0 while it is empty.
     """
 
-    def __init__(self, source: Source, place: Query) -> None:
+    def __init__(self, source: Source, query: Query) -> None:
         super().__init__(source)
-        self._place = place
-        self._from = place.sql if place.is_table else f"({place.sql}) AS t"
+        self._place = query
+        self._from = query.sql if query.is_table else f"({query.sql}) AS t"
 
     def schema(self) -> pa.Schema:
-        """The columns of the query."""
+        """Returns the query's result schema."""
         with self._answer(f"SELECT * FROM {self._from} WHERE 1 = 0") as rows:
             return pa.schema([(field.name, _stored(field.type)) for field in rows.schema])
 
     def latest(self) -> int:
         """The latest time at which a row became available."""
         column, shape = self.source.available_at, Shape.of(self.source, self.schema())
-        (own_name,) = shape.needed([column])
-        name = quoted(own_name, self._quote)
+        (table_column,) = shape.needed([column])
+        name = quoted(table_column, self._quote)
         with self._answer(f"SELECT max({name}) AS {name} FROM {self._from}") as rows:
             (newest,) = (shape.typed(_plain(batch), {column: "time"}) for batch in rows)
         times = micros(newest.column(column).drop_null())
         return int(times[0]) if len(times) else 0
 
     def as_of(self, moment: int) -> int:
-        """That time, if all rows from then on are left out."""
+        """Returns the snapshot for a time: the time itself, capped at the latest snapshot."""
         return min(moment, self.latest())
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
-        """The rows that were available then, as the database sends them."""
+        """Streams the rows that were available at the snapshot time."""
         available = Condition(self.source.available_at, "<=", snapshot)
         shape = Shape.of(self.source, self.schema())
         bounds = shape.bounds([*where, available])
@@ -77,11 +77,11 @@ class QueryEvents(OutsideTable):
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
-        """The nulls that some columns have now, counted by the database."""
+        """Counts the current nulls in the given columns with a SQL query."""
         shape = Shape.of(self.source, self.schema())
         columns = [name for name in columns if shape.names.get(name) in shape.schema.names]
-        with self._answer(count_query(shape, columns, self._from, self._quote)) as answer:
-            return read_counts(answer.read_all(), columns)
+        with self._answer(count_query(shape, columns, self._from, self._quote)) as result:
+            return read_counts(result.read_all(), columns)
 
     @contextmanager
     def _answer(self, sql: str) -> Iterator[pa.RecordBatchReader]:
@@ -91,7 +91,7 @@ class QueryEvents(OutsideTable):
 
     @cached_property
     def _quote(self) -> str:
-        """What the database has around names: some, such as MySQL, have " around texts."""
+        """The identifier quote character. MySQL, for example, uses double quotes for strings."""
         with self._cursor() as cursor:
             return next((quote for quote in _QUOTES if _is_around_names(quote, cursor)), _QUOTES[0])
 
@@ -114,7 +114,7 @@ def _is_around_names(quote: str, cursor: Any) -> bool:
 
 
 def _connected(database: str) -> Any:
-    """A connection by the driver that is named like the address; else ADBC looks for one."""
+    """Connects with the driver for the URL scheme, falling back to ADBC's driver lookup."""
     scheme, _, rest = database.partition("://")
     try:
         driver = importlib.import_module(f"adbc_driver_{scheme}.dbapi")
@@ -126,7 +126,7 @@ def _connected(database: str) -> Any:
 
 
 def _plain(batch: pa.RecordBatch) -> pa.RecordBatch:
-    """The batch without types that only a database has, such as PostgreSQL's numeric, a text."""
+    """Unwraps database-specific types. PostgreSQL's numeric, for example, becomes a string."""
     columns = [
         column.storage if column.type != _stored(column.type) else column for column in batch
     ]

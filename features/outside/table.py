@@ -37,7 +37,7 @@ _OPERATORS = {"==": "=", "<": "<", ">=": ">="}
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The columns of a table outside; ``names`` maps those of the source to theirs."""
+    """An external table's schema. ``names`` maps source columns to table columns."""
 
     source: Source
     schema: pa.Schema
@@ -45,12 +45,12 @@ class Shape:
 
     @classmethod
     def of(cls, source: Source, schema: pa.Schema) -> Shape:
-        """Finds the columns. Raises BadInput if one could be several."""
+        """Matches source columns to table columns. Raises BadInput if a match is ambiguous."""
         names = matched(source.table, source.columns, flattened(schema)[2].names)
         return cls(source, schema, names)
 
     def needed(self, columns: Iterable[str]) -> list[str]:
-        """The top-level columns to read. Raises Conflict for one that the table does not have."""
+        """Returns the top-level columns to read. Raises Conflict if a column is missing."""
         columns = [name for name in columns if name in self.source.columns]
         for name in columns:
             if name not in self.names:
@@ -58,14 +58,14 @@ class Shape:
                     f"{self.source.table} has no column {name!r}, which source "
                     f"{self.source.name!r} declares",
                     f"{did_you_mean(name, flattened(self.schema)[2].names, 'columns')} "
-                    "Correct the source, or give the column its name back.",
+                    "Correct the source's schema, or restore the column's original name.",
                 )
         return top_columns(self.schema, [self.names[name] for name in columns])
 
     def bounds(self, where: Sequence[Condition]) -> list[Condition]:
-        """Conditions for the table itself, which hold at least for the rows that match.
+        """Returns conditions to push down, which select a superset of the matching rows.
 
-        Conditions that the table cannot check are left out.
+        Conditions that the table cannot check are omitted.
         """
         bounds = []
         for condition in where:
@@ -86,11 +86,11 @@ class Shape:
         types: Mapping[str, DType],
         remarks: Remarks | None = None,
     ) -> pa.Table:
-        """Rows of the table in the declared types; columns that it lacks are null.
+        """Casts rows to the declared types. Missing columns are null.
 
         Raises BadColumn for a value that cannot be converted.
         """
-        names = {name: there for name, there in self.names.items() if name in types}
+        names = {name: actual for name, actual in self.names.items() if name in types}
         piece = Piece({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
         return typed(
             self.source.table, piece, types, self.source.format, names, remarks or Remarks()
@@ -114,13 +114,13 @@ class Shape:
 
 
 def _time(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | None:
-    """A lower or upper bound of a time, which is given in whole µs."""
+    """Converts a time condition (µs) to a bound in the column's type, or None if unsupported."""
     if condition.operator not in ("<", "<=", ">", ">="):
         return None
     is_lower = condition.operator in (">", ">=")
     value = condition.value + (condition.operator in ("<=", ">"))
     operator = ">=" if is_lower else "<"
-    # No zone is as much as a day from UTC.
+    # Widen local bounds by a day, which exceeds every UTC offset.
     since, outwards = timedelta(microseconds=value), timedelta(days=-1 if is_lower else 1)
     with suppress(OverflowError):
         if kind == "time":
@@ -135,37 +135,37 @@ def _time(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | 
 
 
 def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote: str = '"') -> str:
-    """A ``SELECT`` that every dialect reads: times are text, which takes the column's type."""
+    """Builds a portable ``SELECT``. Times are string literals that the database casts."""
     names = ", ".join(quoted(name, quote) for name in columns) or "1"
     parts = [
-        f"{quoted(each.column, quote)} {_OPERATORS[each.operator]} {_value(each.value)}"
-        for each in where
-        if "\\" not in str(each.value)  # which some dialects read as an escape
+        f"{quoted(term.column, quote)} {_OPERATORS[term.operator]} {_value(term.value)}"
+        for term in where
+        if "\\" not in str(term.value)  # which some dialects read as an escape
     ]
     conditions = " AND ".join(parts)
     return f"SELECT {names} FROM {table}" + (f" WHERE {conditions}" if conditions else "")
 
 
 def count_query(shape: Shape, columns: Sequence[str], table: str, quote: str = '"') -> str:
-    """A ``SELECT`` of the number of rows, and then of the values in each top-level column."""
+    """Builds a ``SELECT`` that counts all rows and each column's non-null values."""
     counted = ["*", *(quoted(shape.names[name], quote) for name in columns)]
     counts = (f"count({name}) AS n{number}" for number, name in enumerate(counted))
     return f"SELECT {', '.join(counts)} FROM {table}"
 
 
-def read_counts(answer: pa.Table, columns: Sequence[str]) -> NullCounts:
-    """The result of a ``count_query``."""
-    rows, *values = (int(column[0].as_py()) for column in answer.columns)
+def read_counts(result: pa.Table, columns: Sequence[str]) -> NullCounts:
+    """Converts the result of ``count_query`` to null counts."""
+    rows, *values = (int(column[0].as_py()) for column in result.columns)
     return NullCounts(rows, Counter({n: rows - v for n, v in zip(columns, values, strict=True)}))
 
 
 def quoted(name: str, quote: str = '"') -> str:
-    """The name of a column in quotes."""
+    """Quotes a SQL identifier."""
     return f"{quote}{name.replace(quote, 2 * quote)}{quote}"
 
 
 def _value(value: Any) -> str:
-    """A number, or a text or time in quotes."""
+    """Formats a number, string or time as a SQL literal."""
     if isinstance(value, int):
         return str(value)
     text = value if isinstance(value, str) else value.isoformat()
@@ -175,11 +175,11 @@ def _value(value: Any) -> str:
 Types = Mapping[str, DType]
 """The columns of a source to read, with their types."""
 _HIDDEN = {PARTITION: "int", OFFSET: "int"}
-"""The columns that only our own tables have; null here."""
+"""Columns that exist only in lake tables. They are null in external tables."""
 
 
 class OutsideTable(ABC):
-    """The events of a source, from the system that has them; see ``EventTable``.
+    """A source's events, read from an external system; see ``EventTable``.
 
     ``address`` names the table in messages.
     """
@@ -190,7 +190,7 @@ class OutsideTable(ABC):
         self._remarks = Remarks()  # on the values that `rows` has converted
 
     def names(self) -> Sequence[str]:
-        """The names of the columns that the source declares."""
+        """Returns the source's declared column names."""
         return list(self.source.columns)
 
     def check(self) -> None:
@@ -211,28 +211,28 @@ class OutsideTable(ABC):
 
     @abstractmethod
     def schema(self) -> pa.Schema:
-        """The columns that the table has now, in its own types."""
+        """Returns the table's current schema, in its native types."""
 
     @abstractmethod
     def latest(self) -> int:
-        """The snapshot that the table has now."""
+        """Returns the current snapshot id."""
 
     @abstractmethod
     def as_of(self, moment: int) -> int:
-        """The snapshot that the table had at a time (UTC µs). Raises NotFound if it had none."""
+        """Returns the snapshot current at ``moment`` (UTC µs). Raises NotFound if none."""
 
     @abstractmethod
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
-        """The rows of a snapshot in these types, in pieces that fit into memory.
+        """Yields a snapshot's rows in the given types, in batches that fit in memory.
 
-        Rows for which a condition does not hold may be among them. Raises NotFound if the snapshot
-        is gone.
+        The result may include rows that don't match ``where``. Raises NotFound if the snapshot no
+        longer exists.
         """
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
-        """The nulls in some columns. Of the ``others``, it counts only what costs nothing.
+        """Counts the nulls in ``columns``, and in ``others`` where that needs no extra reads.
 
         This reads the columns; subclasses use statistics where they can.
         """
@@ -243,7 +243,7 @@ class OutsideTable(ABC):
         return counts
 
     def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
-        """The remarks that loading these columns would give. Only doubtful columns are read."""
+        """Yields the warnings that loading these columns would cause. Reads only risky ones."""
         self._remarks = Remarks()
         types = {name: self.source.columns[name] for name in self._doubtful_columns(columns)}
         for _ in self.rows(snapshot, types, ()) if types else ():
@@ -251,7 +251,7 @@ class OutsideTable(ABC):
         yield from (f"{self.address}: {text}" for text in self._remarks.texts())
 
     def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
-        """The time columns that are text, numbers of a named unit, or local times."""
+        """Returns time columns stored as strings, local times, or numbers with a set unit."""
         shape = Shape.of(self.source, self.schema())
         is_local = self.source.format.zone not in (None, "UTC")
         kinds = {field.name: kind_of(field.type) for field in flattened(shape.schema)[2]}
@@ -263,32 +263,32 @@ class OutsideTable(ABC):
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> pa.Table:
-        """The rows of a snapshot for which every condition holds."""
+        """Returns the snapshot's rows that match every condition."""
         return pa.concat_tables(self.pieces(snapshot, columns, where))
 
     def pieces(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> Iterator[pa.Table]:
-        """The same rows in pieces that fit into memory; at least one, which may be empty.
+        """Yields a snapshot's matching rows in batches: at least one, which may be empty.
 
-        Rows without one of their two times are left out, as they are when files are ingested.
+        As in ingestion, rows without an event time or availability time are skipped.
         """
         source, types = self.source, {**self.source.columns, **_HIDDEN}
         times = (source.event_time, source.available_at)
-        read = {}
+        read_types = {}
         for name in (*columns, *(condition.column for condition in where), *times):
             if name not in types:
                 hint = did_you_mean(name, source.columns, "columns")
                 raise NotFound(f"source {source.name!r} has no column {name!r}", hint)
-            read[name] = types[name]
+            read_types[name] = types[name]
         yield pa.schema([(name, to_arrow(types[name])) for name in columns]).empty_table()
-        for rows in self.rows(snapshot, read, where):
+        for rows in self.rows(snapshot, read_types, where):
             yield matching(rows.filter(well_formed(rows, source)), where).select(columns)
 
 
 @contextmanager
 def reaching(address: str, hint: str, *errors: type[Exception]) -> Iterator[None]:
-    """Raises these errors of a driver, and those of files, as Unavailable."""
+    """Re-raises OSError and the given driver errors as Unavailable."""
     expected: tuple[type[Exception], ...] = (OSError, *errors)
     try:
         yield
@@ -300,25 +300,25 @@ def reaching(address: str, hint: str, *errors: type[Exception]) -> Iterator[None
 
 
 def open_outside(source: Source) -> OutsideTable:
-    """The table outside; nothing is read yet, and only its own system is loaded.
+    """Opens a source's external table lazily, importing only the driver that it needs.
 
     Raises ModuleNotFoundError for a missing extra.
     """
-    place = source.at
-    if isinstance(place, Delta):
+    location = source.at
+    if isinstance(location, Delta):
         from tondo.features.outside.delta import DeltaEvents
 
         return DeltaEvents(source)
-    if isinstance(place, Iceberg):
+    if isinstance(location, Iceberg):
         from tondo.features.outside.iceberg import IcebergEvents
 
-        return IcebergEvents(source, place)
-    if isinstance(place, Parquet):
+        return IcebergEvents(source, location)
+    if isinstance(location, Parquet):
         from tondo.features.outside.parquet import ParquetEvents
 
         return ParquetEvents(source)
-    if isinstance(place, Query):
+    if isinstance(location, Query):
         from tondo.features.outside.query import QueryEvents
 
-        return QueryEvents(source, place)
+        return QueryEvents(source, location)
     raise TypeError(f"source {source.name!r} is in the lake")

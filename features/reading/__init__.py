@@ -1,1 +1,1 @@
-"""Reads rows from files and tables, in the formats in which people have them."""
+"""Reads rows from CSV, JSON, Parquet, Arrow and spreadsheet files."""

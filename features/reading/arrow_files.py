@@ -44,16 +44,16 @@ class ParquetRows(Reader):
             return cls(file, *flattened(pa.schema(fields)), metadata.num_rows, instants)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """The rows with these columns."""
+        """Yields the named columns in batches."""
         with _parquet(self.file) as parquet:
             top = top_columns(parquet.schema_arrow, names)
-            first = 1
+            first_row = 1
             for batch in parquet.iter_batches(PIECE_ROWS, row_groups=groups, columns=top):
-                batch.validate(full=True)  # text may have bytes that are none
+                batch.validate(full=True)  # strings may contain invalid UTF-8
                 rows = periods_as_text(batch)
                 columns = {name: self._column(rows, name) for name in names}
-                yield Piece(columns, batch.num_rows, first)
-                first += batch.num_rows
+                yield Piece(columns, batch.num_rows, first_row)
+                first_row += batch.num_rows
 
     def groups(self) -> list[list[int]]:
         """The row groups, in batches of limited size."""
@@ -78,15 +78,17 @@ class ArrowRows(Reader):
             return cls(file, *flattened(with_period_texts(_arrow(file, stack)[0])))
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """The rows with these columns."""
+        """Yields the named columns in batches."""
         with ExitStack() as stack:
-            (_, batches), first = _arrow(self.file, stack), 1
+            (_, batches), first_row = _arrow(self.file, stack), 1
             for batch in batches:
-                batch.validate(full=True)  # offsets that point anywhere would end the process
+                batch.validate(full=True)  # corrupt offsets would crash the process
                 for start in range(0, batch.num_rows, PIECE_ROWS):
-                    some = periods_as_text(batch.slice(start, PIECE_ROWS))
-                    yield Piece({n: nested_column(some, n) for n in names}, some.num_rows, first)
-                    first += some.num_rows
+                    chunk = periods_as_text(batch.slice(start, PIECE_ROWS))
+                    yield Piece(
+                        {n: nested_column(chunk, n) for n in names}, chunk.num_rows, first_row
+                    )
+                    first_row += chunk.num_rows
 
 
 def row_count(file: DataFile) -> int:
@@ -121,13 +123,13 @@ def _arrow(file: DataFile, stack: ExitStack) -> tuple[pa.Schema, Iterator[pa.Rec
 
 
 def _stream_batches(file: DataFile, source: pa.OSFile, first: Any) -> Iterator[pa.RecordBatch]:
-    """The batches of a stream, and of those that were appended to its file."""
+    """Yields the batches of the first stream and of any streams appended to the file."""
     yield from first
     while source.tell() < source.size():
         with pa.ipc.open_stream(source) as stream:
             if stream.schema != first.schema:
                 raise BadInput(
                     f"{file.name} has several Arrow streams with different columns",
-                    "Write each to a file of its own.",
+                    "Write each stream to a separate file.",
                 )
             yield from stream

@@ -1,6 +1,6 @@
-"""Converts columns to logical types, by one table for all formats.
+"""Casts columns to logical types, using the same rules for every file format.
 
-A value is converted if it has exactly one meaning in the declared type; otherwise it is refused.
+A value is converted if it has exactly one meaning in the declared type; otherwise it is rejected.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def _converted(column: Column, values: Any, dtype: DType) -> pa.Array:
 
 
 def kind_of(arrow: pa.DataType) -> str:
-    """The kind of an Arrow type, as in the keys of ``CASTS``; other types have their own name."""
+    """Returns an Arrow type's kind as used in ``CASTS``, falling back to the type's name."""
     kinds = (kind for kind, tests in _KINDS.items() if any(test(arrow) for test in tests))
     return next(kinds, str(arrow))
 
@@ -94,8 +94,8 @@ def _floats_of_text(column: Column, values: pa.Array) -> pa.Array:
     digits = pc.cast(numbers, pa.string())
     is_plain = pc.match_substring_regex(digits, r"^-?[\d.]+$")
     moved = pc.binary_join_element_wise(pc.if_else(is_plain, digits, "0"), "e-2", "")
-    shares = pc.if_else(is_plain, pc.cast(moved, pa.float64()), pc.divide(numbers, 100.0))
-    return pc.if_else(pc.match_substring(texts, "%"), shares, numbers)
+    fractions = pc.if_else(is_plain, pc.cast(moved, pa.float64()), pc.divide(numbers, 100.0))
+    return pc.if_else(pc.match_substring(texts, "%"), fractions, numbers)
 
 
 def _ints_of_text(column: Column, values: pa.Array) -> pa.Array:
@@ -173,11 +173,11 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
     ("uuid", "str"): _ids,
     ("bytes", "str"): _text_of_bytes,
 }
-"""The conversion for each kind of column and logical type; all others are refused."""
+"""The conversion for each kind of column and logical type; all others are rejected."""
 
 
 def _widened(column: Column, numbers: pa.Array) -> pa.Array:
-    """Floats that stand for integers or times, as float64 with null for NaN."""
+    """Widens floats that represent integers or times to float64, replacing NaN with null."""
     bits, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
     if limit := _EXACT_BY_BITS.get(bits):
         what = f"column {column.name!r} is stored as float{bits}, which rounds numbers above"
@@ -203,7 +203,7 @@ def _cast_nested(column: Column, values: pa.Array, dtype: DType, kind: str) -> p
 def _nested(
     column: Column, lengths: pa.Array, elements: Any, keys: pa.Array | None, dtype: DType
 ) -> pa.Array:
-    """Lists, or maps if there are ``keys``, whose elements are converted like single values."""
+    """Builds lists, or maps if ``keys`` is given, casting each element like a scalar."""
     sizes = pc.fill_null(lengths, 0).to_numpy(zero_copy_only=False)
     offsets = pa.array(np.concatenate([[0], np.cumsum(sizes)]), pa.int32())
     converted = cast_column(column.of_elements(offsets.to_numpy()), elements, element_of(dtype))
@@ -214,7 +214,7 @@ def _nested(
         texts = keys.cast(pa.string())
         return pa.MapArray.from_arrays(offsets, texts, converted, to_arrow(dtype), mask=nulls)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-        raise column.refused(f" is not {dtype}", "Use text as keys.") from None
+        raise column.refused(f" is not {dtype}", "Use strings as keys.") from None
 
 
 def _parsed(column: Column, texts: pa.Array) -> list[Any]:
@@ -229,7 +229,7 @@ def _parsed(column: Column, texts: pa.Array) -> list[Any]:
 
 
 def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
-    """Converts JSON values. Numbers, times and booleans may be strings; a text must be one."""
+    """Casts JSON values. Strings can be parsed as any type, but ``str`` accepts only strings."""
     if "<" in dtype:
         return _json_nested(column, values, dtype)
     kinds = {type(value) for value in values} - {type(None)}
@@ -248,7 +248,7 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
     except BadColumn:
         raise
     except (OverflowError, pa.ArrowInvalid):
-        # Arrow refuses integers beyond 64 bits, and beyond 53 bits among floats.
+        # Arrow rejects integers beyond 64 bits, and beyond 53 bits among floats.
         row = max(
             (i for i, v in enumerate(values) if type(v) is int),
             key=lambda i: abs(values[i]),

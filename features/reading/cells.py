@@ -1,4 +1,4 @@
-"""Applies what a source says about the cells of a column: ``read_as`` and ``units``."""
+"""Applies a source's per-column ``read_as`` and ``units`` options."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _SPACES = "[ \u00a0\u202f]*"
 
 
 def corrected(column: Column, values: Any) -> Any:
-    """The values with the replacements of ``read_as``, which only concern text.
+    """Applies the column's ``read_as`` replacements to string values.
 
     ``values`` is an Arrow array or a list of JSON values.
     """
@@ -28,28 +28,30 @@ def corrected(column: Column, values: Any) -> Any:
     if kind not in (pa.string(), pa.large_string(), pa.string_view()):
         return values
     texts = values.cast(pa.string())
-    emptied = pa.array([text for text, new in replacements.items() if new is None], pa.string())
+    null_markers = pa.array(
+        [text for text, new in replacements.items() if new is None], pa.string()
+    )
     what = f"column {column.name!r} has values that read_as= turns into null"
-    column.remarks.add(what, pc.sum(pc.is_in(texts, emptied)).as_py() or 0)
+    column.remarks.add(what, pc.sum(pc.is_in(texts, null_markers)).as_py() or 0)
     return replaced(texts, replacements)
 
 
 def replaced(texts: pa.Array, replacements: Mapping[str, str | None]) -> pa.Array:
-    """Replaces whole values."""
+    """Replaces strings that exactly match a key in ``replacements``."""
     if not replacements:
         return texts
-    places = pc.index_in(texts, pa.array(list(replacements), pa.string()))
-    new = pa.array(list(replacements.values()), pa.string()).take(places)
-    return pc.if_else(places.is_valid(), new, texts)
+    indices = pc.index_in(texts, pa.array(list(replacements), pa.string()))
+    new = pa.array(list(replacements.values()), pa.string()).take(indices)
+    return pc.if_else(indices.is_valid(), new, texts)
 
 
 def without_unit(texts: pa.Array, unit: str) -> pa.Array:
     """Removes a unit before or after numbers. ``-$5``, ``$-5`` and ``($5)`` all become -5."""
-    sign = "".join(re.escape(letter) if letter.isascii() else letter for letter in unit)
-    for form, plain in (
+    symbol = "".join(re.escape(letter) if letter.isascii() else letter for letter in unit)
+    for pattern, replacement in (
         (r"^\s*\((.*)\)\s*$", r"-\1"),
-        (rf"^\s*([-+\x{{2212}}]?){_SPACES}{sign}{_SPACES}(.)", r"\1\2"),
-        (rf"(\d-?){_SPACES}{sign}\s*$", r"\1"),
+        (rf"^\s*([-+\x{{2212}}]?){_SPACES}{symbol}{_SPACES}(.)", r"\1\2"),
+        (rf"(\d-?){_SPACES}{symbol}\s*$", r"\1"),
     ):
-        texts = pc.replace_substring_regex(texts, form, plain)
+        texts = pc.replace_substring_regex(texts, pattern, replacement)
     return texts

@@ -1,4 +1,4 @@
-"""The context in which a column is read: its place, for messages, and its format."""
+"""The context for reading a column: its format, and its location for error messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.features.errors import BadInput
 from tondo.features.reading.format import Format
 
 UNCLEAR = "?"
-"""The decimal sign of files in which 1.280 may mean 1.28 or 1280."""
+"""Marks the decimal separator as unknown, so 1.280 may mean 1.28 or 1280."""
 
 
 class BadColumn(BadInput):
@@ -40,16 +40,16 @@ class Unclear(BadColumn):
 
 @dataclass(slots=True)
 class Remarks:
-    """Decisions about values that were read, with the number of rows affected by each.
+    """Warnings about how values were interpreted, with the number of rows affected by each.
 
-    ``sentences`` are complete remarks, such as those about rows that were left out.
+    ``sentences`` are complete remarks, such as those about rows that were skipped.
     """
 
     counts: Counter[str] = field(default_factory=Counter)
     sentences: list[str] = field(default_factory=list)
 
     def add(self, what: str, rows: int) -> None:
-        """Adds to the number of rows affected by a decision."""
+        """Adds ``rows`` to the number of rows affected by a warning."""
         if rows:
             self.counts[what] += rows
 
@@ -57,7 +57,7 @@ class Remarks:
         return Remarks(self.counts + other.counts, self.sentences + other.sentences)
 
     def texts(self) -> tuple[str, ...]:
-        """One sentence for each decision."""
+        """Returns one message per warning."""
         counted = (f"{what} in {rows:,} of the rows" for what, rows in self.counts.items())
         return (*dict.fromkeys(self.sentences), *counted)
 
@@ -66,10 +66,9 @@ class Remarks:
 class Column:
     """A column's file, name, first row number and format.
 
-    ``decimal`` is the decimal sign of numbers in text. If it is None, a point is the decimal sign,
-    and numbers with a comma are refused unless they are unambiguous. If it is UNCLEAR, numbers such
-    as 1.280 are refused, too. ``row_numbers`` is explained at ``Piece``. For the elements of
-    lists, ``offsets`` has the index of each row's first element.
+    ``decimal`` is the decimal separator. None means a point, and numbers with a comma are rejected
+    unless they are unambiguous. UNCLEAR also rejects numbers such as 1.280. For ``row_numbers``,
+    see ``Piece``. For list elements, ``offsets`` holds the index of each row's first element.
     """
 
     file: str
@@ -85,27 +84,27 @@ class Column:
         return f"{self.file}, column {self.name!r}"
 
     def of_elements(self, offsets: npt.NDArray[np.int32]) -> Column:
-        """The column for the elements of its lists or maps, whose errors name the right row."""
+        """Returns a context for list or map elements, so that errors report the parent row."""
         return replace(self, offsets=offsets if self.offsets is None else offsets[self.offsets])
 
     def refused(self, why: str, hint: str) -> BadColumn:
-        """An error about the whole column."""
+        """Builds an error that applies to the whole column."""
         return BadColumn(f"{self}{why}", hint, self.name)
 
     def bad_value(self, row: int, value: Any, why: str, hint: str) -> BadColumn:
-        """An error about the value in a row, counted from 0."""
+        """Builds an error for an invalid value. ``row`` is zero-based."""
         return self.refused_row(row, f"{value!r} {why}", hint)
 
     def refused_row(self, row: int, why: str, hint: str) -> BadColumn:
-        """An error about a row, counted from 0, whose value cannot be shown."""
+        """Builds an error for a zero-based row, without showing its value."""
         row = self._row_of(row)
         return BadColumn(f"{self}{self._row(row)}: {why}", hint, self.name, row)
 
     def unclear(self, row: int | None, why: str, hint: str) -> Unclear:
-        """An error about an ambiguous value, or about the whole column if ``row`` is None."""
+        """Builds an error for an ambiguous value, or for the whole column if ``row`` is None."""
         row = None if row is None else self._row_of(row)
-        place = "" if row is None else self._row(row)
-        return Unclear(f"{self}{place}: {why}", hint, self.name, row)
+        location = "" if row is None else self._row(row)
+        return Unclear(f"{self}{location}: {why}", hint, self.name, row)
 
     def _row_of(self, index: int) -> int:
         if self.offsets is None:

@@ -57,60 +57,62 @@ class Delimited(LaidOut):
         return cls(file, layout.names, layout.names, layout=layout, encoding=encoding)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """The rows with these columns. Raises BadInput for stray quotes, possibly at the end."""
+        """Yields the named columns in batches. Stray quotes raise BadInput, possibly last."""
         check = cache(partial(check_quotes, self.file, self.encoding, self.layout))
         # A preview of a large file should not have to wait until all of it is checked.
         is_small = self.file.path.stat().st_size <= _BLOCK_BYTES
         remarks = check() if is_small else ()
         lines: list[ExtraRow] = []
-        first = 1
+        first_row = 1
         try:
             for columns in self._batches(names, lines):
-                piece = self.piece(names, columns, first, lines)
+                piece = self.piece(names, columns, first_row, lines)
                 yield replace(piece, remarks=(*remarks, *piece.remarks))
-                first, remarks = first + len(columns[0]), ()
+                first_row, remarks = first_row + len(columns[0]), ()
                 lines.clear()
         except (BadInput, pa.ArrowInvalid, python_csv.Error):
             check()  # a stray quote is the more useful explanation
             raise
         if remarks := remarks if is_small else check():
             columns = [pa.array([], pa.string()) for _ in names]
-            yield Piece(dict(zip(names, columns, strict=True)), 0, first, remarks=remarks)
+            yield Piece(dict(zip(names, columns, strict=True)), 0, first_row, remarks=remarks)
 
     def _batches(self, names: Sequence[str], lines: list[ExtraRow]) -> Iterator[list[pa.Array]]:
-        """All columns, in batches. Notes and totals of another width are added to ``lines``."""
-        read, done = self._slowly if self.layout.spaced else self._by_arrow, 0
+        """Yields all columns in batches, collecting ragged notes and totals in ``lines``."""
+        read, rows_read = self._slowly if self.layout.spaced else self._by_arrow, 0
         try:
             for columns in read(names, None):
                 yield columns
-                done += len(columns[0])
+                rows_read += len(columns[0])
         except _OtherWidth:
             # Looking at every line is slow, so it is only done for the files that need it.
             try:
                 for columns in read(names, partial(self._without_notes, lines)):
-                    if done < len(columns[0]):
-                        yield [column[done:] for column in columns]
-                    done = max(0, done - len(columns[0]))
+                    if rows_read < len(columns[0]):
+                        yield [column[rows_read:] for column in columns]
+                    rows_read = max(0, rows_read - len(columns[0]))
             except _OtherWidth as error:
                 raise BadInput(error.what, error.hint) from None
 
-    def _without_notes(self, left_out: list[ExtraRow], lines: Iterable[bytes]) -> Iterator[bytes]:
+    def _without_notes(
+        self, skipped_rows: list[ExtraRow], lines: Iterable[bytes]
+    ) -> Iterator[bytes]:
         """Replaces notes and totals that do not have the table's width with empty rows."""
         separator = self.layout.separator
         empty = f"{separator * (len(self.names) - 1)}\n".encode()
-        waiting: list[tuple[int, bytes, list[str]]] = []
+        pending: list[tuple[int, bytes, list[str]]] = []
 
-        def judged(*, is_at_end: bool) -> Iterator[bytes]:
-            for number, line, cells in waiting:
+        def flush_pending(*, is_at_end: bool) -> Iterator[bytes]:
+            for number, line, cells in pending:
                 text = next(filter(None, map(str.strip, cells)), "")
                 # A last line without its end may be what is left of a row.
                 is_whole = is_at_end and line.endswith(b"\n")
                 if text and (kind := kind_of_line(cells, is_at_end=is_whole)):
-                    left_out.append(ExtraRow(f"line {number}", kind, text))
+                    skipped_rows.append(ExtraRow(f"line {number}", kind, text))
                     yield empty
                 else:
                     yield line
-            waiting.clear()
+            pending.clear()
 
         is_quoted = False
         for number, line in enumerate(lines, 1):
@@ -119,17 +121,17 @@ class Delimited(LaidOut):
                 text = line.decode(errors="replace").replace("\r", "")
                 cells = next(python_csv.reader([text], delimiter=separator), [])
                 if len(cells) != len(self.names):
-                    waiting.append((number, line, cells))
+                    pending.append((number, line, cells))
                     continue
-            yield from judged(is_at_end=False)
+            yield from flush_pending(is_at_end=False)
             yield line
-        yield from judged(is_at_end=True)
+        yield from flush_pending(is_at_end=True)
 
     def _toggles_quotes(self, line: bytes) -> bool:
         return (line.count(b'"') - line.count(b'\\"') * self.layout.escaped) % 2 == 1
 
     def _by_arrow(self, names: Sequence[str], clean: Clean | None) -> Iterator[list[pa.Array]]:
-        columns = [str(place) for place in range(len(self.names))]
+        columns = [str(index) for index in range(len(self.names))]
         # Other columns only help to recognize totals, so their encoding does not matter.
         types = [pa.string() if name in names else pa.binary() for name in self.names]
         options = csv.ConvertOptions(
@@ -138,13 +140,13 @@ class Delimited(LaidOut):
             strings_can_be_null=True,
             quoted_strings_can_be_null=False,
         )
-        reading = csv.ReadOptions(
+        read_options = csv.ReadOptions(
             use_threads=False,
             block_size=_BLOCK_BYTES,
             column_names=columns,
             skip_rows=self.layout.lines,
         )
-        parsing = csv.ParseOptions(
+        parse_options = csv.ParseOptions(
             delimiter=self.layout.separator,
             escape_char="\\" if self.layout.escaped else False,
             newlines_in_values=True,
@@ -153,21 +155,21 @@ class Delimited(LaidOut):
             clean = partial(self._cleaned, clean or iter)
         try:
             with plain_text(self.file, self.encoding, clean) as text:
-                for batch in csv.open_csv(text, reading, parsing, options):
+                for batch in csv.open_csv(text, read_options, parse_options, options):
                     yield list(batch.columns)
         except (pa.ArrowInvalid, OSError, UnicodeDecodeError) as error:
             if "Empty CSV file" not in str(error):
                 raise self._damaged(error) from None
 
-    def _cleaned(self, before: Clean, lines: Iterable[bytes]) -> Iterator[bytes]:
+    def _cleaned(self, preprocess: Clean, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Removes lines that consist of spaces, except above the header and inside quotes.
 
         If backslashes escape, it also removes ``\\N`` (null), which Arrow would read as N.
         """
-        between = re.escape(self.layout.separator).encode()
-        null = re.compile(rb"(?:^|(?<=" + between + rb"))\\N(?=" + between + rb"|\r?\n|$)")
+        separator = re.escape(self.layout.separator).encode()
+        null = re.compile(rb"(?:^|(?<=" + separator + rb"))\\N(?=" + separator + rb"|\r?\n|$)")
         is_quoted = False
-        for number, line in enumerate(before(lines)):
+        for number, line in enumerate(preprocess(lines)):
             is_kept = number < self.layout.lines or is_quoted
             if is_kept or line.strip(b" \r\n") or not line.startswith(b" "):
                 yield null.sub(b"", line) if self.layout.escaped else line
@@ -175,17 +177,19 @@ class Delimited(LaidOut):
 
     def _slowly(self, names: Sequence[str], clean: Clean | None) -> Iterator[list[pa.Array]]:
         """Reads row by row with Python's csv, as Arrow does not skip spaces after separators."""
-        places = range(len(self.names))
-        opened = partial(plain_text, clean=clean) if clean else open_text
-        with opened(self.file, self.encoding) as text:
+        indices = range(len(self.names))
+        open_stream = partial(plain_text, clean=clean) if clean else open_text
+        with open_stream(self.file, self.encoding) as text:
             lines = io.TextIOWrapper(io.BufferedReader(text), "utf-8", newline="")
             for _ in range(self.layout.lines):
                 lines.readline()
             table = python_csv.reader(lines, delimiter=self.layout.separator, skipinitialspace=True)
-            whole = (self._checked(number, cells) for number, cells in enumerate(table, 1) if cells)
+            valid_rows = (
+                self._checked(number, cells) for number, cells in enumerate(table, 1) if cells
+            )
             try:
-                while rows := list(itertools.islice(whole, _SLOW_ROWS)):
-                    yield [pa.array([row[p] or None for row in rows], pa.string()) for p in places]
+                while rows := list(itertools.islice(valid_rows, _SLOW_ROWS)):
+                    yield [pa.array([row[p] or None for row in rows], pa.string()) for p in indices]
             except UnicodeDecodeError as error:
                 raise self._damaged(error) from None
 
@@ -195,7 +199,7 @@ class Delimited(LaidOut):
         return cells
 
     def _damaged(self, error: Exception) -> Exception:
-        """The cause of an error, if it is known."""
+        """Translates a parser error into BadInput if its cause is recognized."""
         if isinstance(error, UnicodeDecodeError) or "invalid UTF8" in str(error):
             return wrong_encoding(self.file, self.encoding)
         if match := _WIDTH.search(str(error)):

@@ -25,7 +25,7 @@ _NEAR = 16
 
 
 def encoding_of(file: DataFile, declared: str | None) -> str:
-    """The encoding given by a byte-order mark, else ``declared``, else UTF-8.
+    """Detects the encoding from a byte-order mark, falling back to ``declared``, then UTF-8.
 
     UTF-16 without a mark is recognized by its zero bytes.
     """
@@ -42,12 +42,12 @@ def encoding_of(file: DataFile, declared: str | None) -> str:
 
 
 def open_bytes(file: DataFile) -> pa.NativeFile:
-    """The file's bytes, decompressed."""
+    """Opens a file as a decompressed byte stream."""
     return pa.input_stream(str(file.path), compression=file.compression)
 
 
 def open_text(file: DataFile, encoding: str) -> pa.NativeFile:
-    """The file's text as UTF-8."""
+    """Opens a file as a stream transcoded to UTF-8."""
     stream = open_bytes(file)
     return stream if encoding == "utf-8" else pa.transcoding_input_stream(stream, encoding, "utf-8")
 
@@ -86,7 +86,7 @@ def sample_of(file: DataFile, encoding: str) -> str:
 
 
 def wrong_encoding(file: DataFile, encoding: str) -> BadInput:
-    """The error for the first bytes that cannot be decoded; shows the line as Windows-1252."""
+    """Builds an error for the first undecodable bytes, showing the line as Windows-1252."""
     decoder, line = codecs.getincrementaldecoder(encoding)(), 1
     with open_bytes(file) as stream:
         while chunk := stream.read(SAMPLE_BYTES):
@@ -94,16 +94,16 @@ def wrong_encoding(file: DataFile, encoding: str) -> BadInput:
                 decoder.decode(chunk)
             except UnicodeDecodeError as error:
                 before, after = error.object[: error.start], error.object[error.start :]
-                place = f"{file.name}, line {line + before.count(10)}"
+                location = f"{file.name}, line {line + before.count(10)}"
                 rest = error.object.decode(encoding, "replace").replace("\ufffd", "")
-                if not rest.isascii():  # the rest has the encoding after all
-                    what = f"{place}: a character is broken"
+                if not rest.isascii():  # other non-ASCII text decodes, so the encoding is right
+                    what = f"{location}: invalid byte sequence"
                     return BadInput(what, "Correct it, and save the file again.")
-                near = before.rpartition(b"\n")[2][-_NEAR:] + after.partition(b"\n")[0][:_NEAR]
+                excerpt = before.rpartition(b"\n")[2][-_NEAR:] + after.partition(b"\n")[0][:_NEAR]
                 return BadInput(
-                    f"{place}: not {encoding.upper()} text",
-                    f"If it says {near.decode('cp1252', 'replace').strip()!r}, add --encoding "
-                    "cp1252. Otherwise name the encoding that the file has, or save it as UTF-8.",
+                    f"{location}: not {encoding.upper()} text",
+                    f"If it says {excerpt.decode('cp1252', 'replace').strip()!r}, add --encoding "
+                    "cp1252. Otherwise, specify the file's encoding or save it as UTF-8.",
                 )
             line += chunk.count(10)
-    return BadInput(f"{file.name} is not {encoding} text", "Name its encoding with --encoding.")
+    return BadInput(f"{file.name} is not {encoding} text", "Specify its encoding with --encoding.")

@@ -30,7 +30,7 @@ TOTALS, NOTE, UNITS, HEADER = "totals", "a note", "units", "a repeated header"
 _LOOKS = {TOTALS: "a total", NOTE: "a note"}
 Mask = npt.NDArray[np.bool_]
 Verdict = tuple[str, bool]
-"""What a row seems to have instead of data, and whether that is certain."""
+"""The suspected kind of a non-data row, and whether the classification is certain."""
 
 _SUBTOTAL = r"(?:sub|sous|grand)[ -]?totals?|zwischensumme|gesamt(?:summe|ergebnis)"
 _TOTAL = (
@@ -43,10 +43,10 @@ _LABEL = re.compile(rf"\W*(?:{_TOTAL}|{_STATISTIC})(?: ?\(.*\))?\W*", re.IGNOREC
 _LONG_LABEL = re.compile(rf"\W*(?:{_TOTAL})\b.{{0,40}}|.{{0,40}}\b(?:{_TOTAL})\W*", re.IGNORECASE)
 """A label with the name of a group, such as ``Paris Total`` or ``Total for June``."""
 _ONLY_LABEL = re.compile(rf"\b(?:{_SUBTOTAL})\b", re.IGNORECASE)
-"""Words that are not also names."""
+"""Words that always label a total and are never names."""
 _MAY_BE_LABEL = r"(?i)tota|summe|gesamt|ergebnis|合计|合計|总计|小计"
 _IN_LABELS = b"aAeEuU\xe5\xe8"
-"""Each of those words has one of these bytes, which numbers and dates lack."""
+"""Bytes for a fast prefilter: every label contains one, but numbers and dates don't."""
 _NOTE = re.compile(
     r"(?:#|\*+|//|--) ?[^\W\d]+ |```|©|[-=_*]{3}|\(?\d[\d,.]* (?:rows?|records?)\b|page \d"
     r"|(?:notes?|sources?|quelle|stand|filters?|applied filters)\s*:"
@@ -61,9 +61,9 @@ _NUMBER = re.compile(
 )
 _DATE = re.compile(r"\d{1,4}[-/. ](?:\d\d?|[^\W\d]{3,9})[-/. ]\d{1,4}(?:[T ,].*)?")
 _LAST_ROWS = 8
-"""The rows at the end in which totals are looked for under any label."""
+"""The number of trailing rows that are checked for totals regardless of their label."""
 _SAMPLE, _FEWEST = 500, 5
-"""The most and the fewest rows from which the usual shape of a row is taken."""
+"""The maximum and minimum number of rows used to profile the columns."""
 _USUAL = 0.98
 _MANY_DIGITS = 4
 """A number with this many significant digits does not equal a sum by chance."""
@@ -71,9 +71,9 @@ _MANY_DIGITS = 4
 
 @dataclass(frozen=True, slots=True)
 class ExtraRow:
-    """A row that is not data, or that only looks so and ``is_kept``.
+    """A row that appears not to be data. ``is_kept`` means it is loaded anyway.
 
-    ``place`` is such as ``row 7``, and ``text`` is its first cell.
+    ``place`` is a location such as ``row 7``, and ``text`` is the row's first cell.
     """
 
     place: str
@@ -83,7 +83,7 @@ class ExtraRow:
 
 
 def described(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
-    """One sentence for each kind of row that was left out, or kept in doubt."""
+    """Yields one message per kind of skipped or suspicious row."""
     for (kind, is_kept), count in Counter((row.kind, row.is_kept) for row in rows).items():
         first = next(row for row in rows if (row.kind, row.is_kept) == (kind, is_kept))
         more = f", and {count - 1:,} more like it" if count > 1 else ""
@@ -94,11 +94,11 @@ def described(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
                 "remove it from the file if it is not data"
             )
         else:
-            yield f"{file}: left out {first.place} with {kind} ({first.text[:60]!r}){more}"
+            yield f"{file}: skipped {first.place} with {kind} ({first.text[:60]!r}){more}"
 
 
 def kind_of_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
-    """What a line with the wrong number of fields is, or None if it may be a damaged row."""
+    """Classifies a line with the wrong field count. Returns None if it may be a damaged row."""
     first, *others = [cell.strip() for cell in cells if cell.strip()]
     if _LONG_LABEL.fullmatch(first) and all(map(_NUMBER.fullmatch, others)):
         is_plain = _LABEL.fullmatch(first) or _ONLY_LABEL.search(first)
@@ -110,7 +110,7 @@ def kind_of_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
 def extra_rows(
     names: Sequence[str], columns: Sequence[pa.Array], first_row: int, decimal: str | None
 ) -> dict[int, ExtraRow]:
-    """The rows that are or may not be data, by their index in ``columns`` (text or bytes)."""
+    """Finds certain and suspected non-data rows, keyed by index. Columns are text or bytes."""
     if len(columns) < 2 or not len(columns[0]):
         return {}
     sheet = _Sheet(names, [column.cast(pa.binary()) for column in columns], decimal, first_row)
@@ -128,15 +128,15 @@ def extra_rows(
             extra[row] = ExtraRow(f"row {first_row + row}", kind, text, is_kept=not is_certain)
             if is_certain:
                 sheet.leave_out(row, kind)
-    left_out = [index for index, row in extra.items() if not row.is_kept]
-    for row, label in sheet.subtotals(left_out).items():
+    skipped_rows = [index for index, row in extra.items() if not row.is_kept]
+    for row, label in sheet.subtotals(skipped_rows).items():
         extra.setdefault(row, ExtraRow(f"row {first_row + row}", TOTALS, label, is_kept=True))
     return dict(sorted(extra.items()))
 
 
 @dataclass(frozen=True, slots=True)
 class _Shape:
-    """What nearly all cells of a column are like; ``largest`` is the largest number seen."""
+    """Properties shared by nearly all cells in a column, and the largest number seen."""
 
     is_filled: bool
     is_number: bool
@@ -147,7 +147,7 @@ class _Shape:
 
     @property
     def is_typed(self) -> bool:
-        """Whether a word cannot be a value of the column."""
+        """Whether the column holds numbers or dates."""
         return self.is_number or self.is_date
 
     @property
@@ -157,7 +157,7 @@ class _Shape:
 
 
 class _Sheet:
-    """Some rows of a file. Few of them are looked at singly, as that is slow."""
+    """A batch of rows to classify. For speed, only candidates are inspected individually."""
 
     def __init__(
         self, names: Sequence[str], columns: Sequence[pa.Array], decimal: str | None, first_row: int
@@ -176,7 +176,7 @@ class _Sheet:
         self._group_start = self._rows_left_out = 0
         self._has_subtotals = False
         self._last = self._rows - 1 - int(np.argmax(self._filled[::-1] > 0))
-        self._closing = self._last + 1  # the first of the labelled rows at the end
+        self._closing = self._last + 1  # the first of the labeled rows at the end
         while self._closing > max(1, self._last + 1 - _LAST_ROWS):
             if not any(map(_LABEL.fullmatch, self.cells(self._closing - 1))):
                 break
@@ -189,11 +189,11 @@ class _Sheet:
         return sorted({*ends, *np.flatnonzero(self._suspects).tolist()})
 
     def cells(self, row: int) -> list[str]:
-        """The texts of a row; "" for null."""
+        """Returns a row's cells as strings, with "" for null."""
         return [_text(column[row].as_py()) for column in self._columns]
 
     def judge(self, row: int, cells: Sequence[str]) -> Verdict | None:
-        """What a row seems to have instead of data, or None."""
+        """Classifies a row as a header, units, totals or a note. Returns None for data."""
         if [cell.casefold() for cell in cells] == [name.casefold() for name in self._names]:
             return HEADER, True
         if not self._shapes:
@@ -203,7 +203,7 @@ class _Sheet:
         return self._as_totals(row, cells) or self._as_note(row, cells)
 
     def is_reordered_header(self, cells: Sequence[str]) -> bool:
-        """Whether a row has the header's names in another order, as data with numbers cannot."""
+        """Checks whether a row repeats the header names in a different order."""
         is_reordered = [*cells] != [*self._names] and sorted(cells) == sorted(self._names)
         has_words = is_reordered and not any(map(_NUMBER.fullmatch, cells))
         return has_words and any(shape.is_typed for shape in self._shapes)
@@ -215,20 +215,20 @@ class _Sheet:
         self._rows_left_out += 1
         self._has_subtotals |= kind == TOTALS
 
-    def subtotals(self, left_out: list[int]) -> dict[int, str]:
-        """The labels, by index, of rows that add up the others, apart from those ``left_out``."""
-        return subtotal_rows(self._texts, lambda: self._number_columns(left_out))
+    def subtotals(self, skipped_rows: list[int]) -> dict[int, str]:
+        """Returns subtotal labels by row index, ignoring the rows in ``skipped_rows``."""
+        return subtotal_rows(self._texts, lambda: self._number_columns(skipped_rows))
 
-    def _number_columns(self, left_out: list[int]) -> Iterator[npt.NDArray[np.float64]]:
-        for place in (place for place, shape in enumerate(self._shapes) if shape.is_number):
+    def _number_columns(self, skipped_rows: list[int]) -> Iterator[npt.NDArray[np.float64]]:
+        for index in (index for index, shape in enumerate(self._shapes) if shape.is_number):
             numbers = None
             if self._decimal != ",":
                 with suppress(pa.ArrowInvalid):  # much faster, for plain numbers
-                    floats = self._columns[place].cast(pa.float64())
+                    floats = self._columns[index].cast(pa.float64())
                     numbers = floats.to_numpy(zero_copy_only=False, writable=True)
             if numbers is None:
-                numbers = np.diff(self._running_sums(place))
-            numbers[left_out] = 0
+                numbers = np.diff(self._running_sums(index))
+            numbers[skipped_rows] = 0
             yield numbers
 
     def _with_labels(self) -> Mask:
@@ -250,14 +250,14 @@ class _Sheet:
 
     def _headers(self) -> Mask:
         # The first cell of a header can have a byte-order mark, where files were concatenated.
-        place = max((place for place, name in enumerate(self._names) if name), default=0)
+        index = max((index for index, name in enumerate(self._names) if name), default=0)
         names = pa.array([name.encode() for name in self._names], pa.binary())
-        in_any_order = _mask(pc.is_in(self._columns[place], names))
+        in_any_order = _mask(pc.is_in(self._columns[index], names))
         if not in_any_order.any():
             return in_any_order
         for column in self._columns:
             in_any_order = in_any_order & _mask(pc.is_in(column, names))
-        return in_any_order | _mask(pc.equal(self._columns[place], self._names[place].encode()))
+        return in_any_order | _mask(pc.equal(self._columns[index], self._names[index].encode()))
 
     @cached_property
     def _shapes(self) -> list[_Shape]:
@@ -273,55 +273,58 @@ class _Sheet:
     def _shape(self, cells: Sequence[bytes | None]) -> _Shape:
         texts = [text for text in map(_text, cells) if not _is_blank(text)]
         numbers = [abs(number) for number in map(self._number, texts) if not math.isnan(number)]
-        most = max(1.0, _USUAL * len(texts))
+        threshold = max(1.0, _USUAL * len(texts))
         return _Shape(
             is_filled=len(texts) >= _USUAL * len(cells),
-            is_number=len(numbers) >= most,
-            is_date=sum(_DATE.fullmatch(text) is not None for text in texts) >= most,
-            has_digits=sum(map(_has_digits, texts)) >= most,
-            is_one_word=sum(" " not in text for text in texts) >= most,
+            is_number=len(numbers) >= threshold,
+            is_date=sum(_DATE.fullmatch(text) is not None for text in texts) >= threshold,
+            has_digits=sum(map(_has_digits, texts)) >= threshold,
+            is_one_word=sum(" " not in text for text in texts) >= threshold,
             largest=max(numbers, default=0.0),
         )
 
     def _blanks(self, cells: Sequence[str]) -> list[_Shape]:
-        """The columns that a row lacks, although other rows have them."""
+        """Returns the normally filled columns that are blank in this row."""
         pairs = zip(cells, self._shapes, strict=True)
         return [shape for cell, shape in pairs if shape.is_filled and _is_blank(cell)]
 
     def _has_units(self, cells: Sequence[str]) -> bool:
         pairs = [(c, s) for c, s in zip(cells, self._shapes, strict=True) if not _is_blank(c)]
-        of_numbers = [cell for cell, shape in pairs if shape.is_number]
+        number_cells = [cell for cell, shape in pairs if shape.is_number]
         if not pairs:  # only dashes, for numbers without a unit
             return self._last >= _FEWEST and not all(cells) and len(self._blanks(cells)) > 2
-        if not of_numbers or self._last < _FEWEST or any(map(_NUMBER.fullmatch, of_numbers)):
+        if not number_cells or self._last < _FEWEST or any(map(_NUMBER.fullmatch, number_cells)):
             return False
-        of_texts = [cell for cell, shape in pairs if not shape.is_number]
-        if not all(map(_UNIT.fullmatch, of_texts)):
+        text_cells = [cell for cell, shape in pairs if not shape.is_number]
+        if not all(map(_UNIT.fullmatch, text_cells)):
             return False
-        is_known = any(map(_UNIT.fullmatch, of_numbers))
-        return is_known or (len(of_numbers) > 1 and not any(map(_has_digits, of_numbers)))
+        is_known = any(map(_UNIT.fullmatch, number_cells))
+        return is_known or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
 
     def _as_totals(self, row: int, cells: Sequence[str]) -> Verdict | None:
         texts = [i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER.fullmatch(c))]
-        for place in texts:
-            if _LABEL.fullmatch(cells[place]) or _LONG_LABEL.fullmatch(cells[place]):
-                return self._as_labelled_totals(row, cells, place, is_alone=len(texts) == 1)
+        for index in texts:
+            if _LABEL.fullmatch(cells[index]) or _LONG_LABEL.fullmatch(cells[index]):
+                return self._as_labelled_totals(row, cells, index, is_alone=len(texts) == 1)
         if texts or row - self._group_start < 3 or not self._stands_out(cells):
             return None
         needed = 1 if self._blanks(cells) else 2
         return (TOTALS, True) if len(self._sums(row, cells)) >= needed else None
 
     def _as_labelled_totals(
-        self, row: int, cells: Sequence[str], place: int, *, is_alone: bool
+        self, row: int, cells: Sequence[str], index: int, *, is_alone: bool
     ) -> Verdict | None:
-        """``place`` is the column with the label; ``is_alone`` means that no other has text."""
-        label, shape, blanks = cells[place], self._shapes[place], self._blanks(cells)
+        """Classifies a row that has a label such as Total in column ``index``.
+
+        ``is_alone`` means that no other column has text.
+        """
+        label, shape, blanks = cells[index], self._shapes[index], self._blanks(cells)
         is_plain = bool(_LABEL.fullmatch(label) or _ONLY_LABEL.search(label))
         is_closing = row >= self._closing
         if shape.is_typed and not _is_like_a_code(label):
             if is_alone and (blanks or (is_plain and row > self._last - _LAST_ROWS)):
                 return TOTALS, True
-        elif is_plain and is_alone and self._lacks_id_and_time(cells, place):
+        elif is_plain and is_alone and self._lacks_id_and_time(cells, index):
             return TOTALS, True
         elif blanks:
             if label in self._values and not (is_plain and shape.has_ids):
@@ -329,7 +332,7 @@ class _Sheet:
         elif not (shape.has_ids or (is_alone and _ONLY_LABEL.search(label))):
             # A complete row is data, such as the rows for both sexes in statistics, unless it is
             # the only one of its kind, below all others.
-            column = self._columns[place]
+            column = self._columns[index]
             if not (is_alone and is_closing and row >= _FEWEST):
                 return None
             if pc.equal(column, column[row]).true_count > 1:
@@ -340,14 +343,14 @@ class _Sheet:
             return TOTALS, True
         return (TOTALS, False) if is_alone and (blanks or is_plain) else None
 
-    def _lacks_id_and_time(self, cells: Sequence[str], place: int) -> bool:
-        """Whether a row has a word instead of its id, and lacks its time and more."""
+    def _lacks_id_and_time(self, cells: Sequence[str], index: int) -> bool:
+        """Checks for a word in place of the id, a blank time, and at least one more blank."""
         blanks = self._blanks(cells)
-        has_no_id = self._shapes[place].has_ids and not _is_like_a_code(cells[place])
+        has_no_id = self._shapes[index].has_ids and not _is_like_a_code(cells[index])
         return has_no_id and len(blanks) > 1 and any(shape.is_date for shape in blanks)
 
     def _adds_up(self, row: int, cells: Sequence[str], label: str) -> bool:
-        """Whether a row has the sums of others, and not by chance, as small numbers may."""
+        """Checks whether a row sums other rows, ruling out coincidences among small numbers."""
         numbers = {i: n for i, n in self._numbers(cells).items() if n}
         if not self._is_first_piece and row >= self._closing and self._exceeds_sums(row, numbers):
             return True
@@ -358,21 +361,21 @@ class _Sheet:
         names_group = any(cell and label != cell and cell in label.split() for cell in above)
         if names_group or _ONLY_LABEL.search(label):
             return True
-        are_all = len(sums) == len(numbers)
-        if are_all and self._has_subtotals:
+        all_match = len(sums) == len(numbers)
+        if all_match and self._has_subtotals:
             return True
         if row == 1:  # it only repeats the first row
             return False
-        for place in sums:
-            if np.count_nonzero(np.diff(self._running_sums(place))) < 3:
+        for index in sums:
+            if np.count_nonzero(np.diff(self._running_sums(index))) < 3:
                 continue  # it equals the only other number that is not 0, as a rare flag does
-            size, largest = abs(numbers[place]), self._shapes[place].largest
+            size, largest = abs(numbers[index]), self._shapes[index].largest
             if (
                 size > 2 * largest
-                or len(re.sub(r"\D", "", cells[place]).strip("0")) >= _MANY_DIGITS
+                or len(re.sub(r"\D", "", cells[index]).strip("0")) >= _MANY_DIGITS
             ):
                 return True
-            if are_all and size > largest and (len(sums) > 1 or row >= self._closing):
+            if all_match and size > largest and (len(sums) > 1 or row >= self._closing):
                 return True
         return False
 
@@ -381,11 +384,11 @@ class _Sheet:
         return bool(np.isin(np.diff(self._running_sums(column)), (0, 1)).all())
 
     def _exceeds_sums(self, row: int, numbers: Mapping[int, float]) -> bool:
-        """Whether a row may have the sums of a large file, whose earlier pieces are gone."""
+        """Checks whether a row could be a total that includes earlier batches of the file."""
         return any(
-            number >= self._running_sums(place)[row] - self._left_out[place] > 20 * largest > 0
-            for place, number in numbers.items()
-            for largest in [self._shapes[place].largest]
+            number >= self._running_sums(index)[row] - self._left_out[index] > 20 * largest > 0
+            for index, number in numbers.items()
+            for largest in [self._shapes[index].largest]
         )
 
     def _has_means(self, row: int, cells: Sequence[str], label: str) -> bool:
@@ -393,16 +396,16 @@ class _Sheet:
         numbers, count = self._numbers(cells), row - self._rows_left_out
         if not re.search(_MEAN, label, re.IGNORECASE) or count < _FEWEST:
             return False
-        for place, number in numbers.items():
-            mean = (self._running_sums(place)[row] - self._left_out[place]) / count
+        for index, number in numbers.items():
+            mean = (self._running_sums(index)[row] - self._left_out[index]) / count
             decimals = len(f"{number:.9f}".rstrip("0").partition(".")[2])
             if abs(number - mean) > (0.51 * 10**-decimals if decimals else 1e-9):
                 return False
-        return any(abs(n) < self._shapes[place].largest for place, n in numbers.items())
+        return any(abs(n) < self._shapes[index].largest for index, n in numbers.items())
 
     @cached_property
     def _values(self) -> frozenset[str]:
-        """Texts like labels that complete rows have, and that are therefore ordinary values."""
+        """Label-like strings that occur in complete rows and are therefore ordinary values."""
         complete = self._labelled.copy()
         placeholders = pa.array([text.encode() for text in PLACEHOLDERS], pa.binary())
         for column, shape in zip(self._columns, self._shapes, strict=True):
@@ -414,14 +417,14 @@ class _Sheet:
     def _as_note(self, row: int, cells: Sequence[str]) -> Verdict | None:
         if not self._is_like_a_note(row, cells):
             return None
-        place = next(place for place, cell in enumerate(cells) if cell)
-        if self._shapes[place].is_typed or self._lacks_id_and_time(cells, place):
+        index = next(index for index, cell in enumerate(cells) if cell)
+        if self._shapes[index].is_typed or self._lacks_id_and_time(cells, index):
             return NOTE, True
-        is_marked = _NOTE.match(cells[place]) or cells[place].endswith(":")
-        return (NOTE, False) if is_marked or self._shapes[place].is_one_word else None
+        is_marked = _NOTE.match(cells[index]) or cells[index].endswith(":")
+        return (NOTE, False) if is_marked or self._shapes[index].is_one_word else None
 
     def _is_like_a_note(self, row: int, cells: Sequence[str]) -> bool:
-        filled = [place for place, cell in enumerate(cells) if cell]
+        filled = [index for index, cell in enumerate(cells) if cell]
         text, shape = cells[filled[0]], self._shapes[filled[0]]
         if len(self._blanks(cells)) < len(filled):
             return False
@@ -439,12 +442,12 @@ class _Sheet:
         )
 
     def _stands_out(self, cells: Sequence[str]) -> bool:
-        """Whether a row has a number far above the others, without which it cannot be their sum."""
+        """Checks whether a row has a number large enough to be a total."""
         pairs = zip(cells, self._shapes, strict=True)
         return any(s.is_number and abs(self._number(c)) > 2 * s.largest for c, s in pairs)
 
     def _numbers(self, cells: Sequence[str]) -> dict[int, float]:
-        """A row's numbers in the columns of numbers."""
+        """Returns a row's values in the numeric columns, keyed by column index."""
         numbers = enumerate(map(self._number, cells))
         return {i: n for i, n in numbers if self._shapes[i].is_number and not math.isnan(n)}
 
@@ -453,23 +456,23 @@ class _Sheet:
 
         The first row is compared with the rows below it.
         """
-        places = []
-        for place, number in self._numbers(cells).items():
-            running = self._running_sums(place)
-            starts = (self._left_out[place], running[self._group_start])
+        indices = []
+        for index, number in self._numbers(cells).items():
+            running = self._running_sums(index)
+            starts = (self._left_out[index], running[self._group_start])
             sums = [running[row] - start for start in starts] if row else [running[-1] - number]
             if number and any(math.isclose(number, s, rel_tol=1e-5, abs_tol=0.011) for s in sums):
-                places.append(place)
-        return places
+                indices.append(index)
+        return indices
 
-    def _running_sums(self, place: int) -> npt.NDArray[np.float64]:
+    def _running_sums(self, index: int) -> npt.NDArray[np.float64]:
         """For each row, the sum of a column's numbers above it."""
-        if place not in self._running:
-            codes = self._columns[place].fill_null(b"").dictionary_encode()
+        if index not in self._running:
+            codes = self._columns[index].fill_null(b"").dictionary_encode()
             numbers = np.array([self._number(_text(c)) for c in codes.dictionary.to_pylist()])
             column = np.nan_to_num(numbers)[codes.indices.to_numpy()]
-            self._running[place] = np.concatenate([[0.0], np.cumsum(column)])
-        return self._running[place]
+            self._running[index] = np.concatenate([[0.0], np.cumsum(column)])
+        return self._running[index]
 
     def _number(self, text: str) -> float:
         """The number in a cell, or NaN."""
@@ -504,6 +507,6 @@ def _has_digits(text: str) -> bool:
 
 
 def _is_like_a_code(label: str) -> bool:
-    """Whether a text may be an id or a product's name, such as ``total-17`` or ``Total 5W30``."""
+    """Checks whether a label may be an id or product, such as ``total-17`` or ``Total 5W30``."""
     is_sentence = len(label.split()) > 2 or ":" in label
     return _has_digits(label) and not (is_sentence or re.search(r"\d{4}|\(", label))

@@ -1,4 +1,4 @@
-"""Sorts exports from the oldest to the newest, as far as their names tell."""
+"""Sorts exported files from oldest to newest, based on their names."""
 
 from __future__ import annotations
 

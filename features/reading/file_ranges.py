@@ -17,13 +17,13 @@ from tondo.features.reading.value_changes import abrupt_change
 Floats = npt.NDArray[np.float64]
 _FEWEST_NUMBERS, _FEWEST_TIMES = 10, 50
 _OTHER_SCALE = 8
-"""The factor between two medians from which they suggest different units."""
+"""The minimum ratio between two medians that suggests different units."""
 _DAILY_RHYTHM, _SHIFT_HOURS = 0.5, 1.5
 """How concentrated times of day must be (0 to 1), and how far apart, to suggest two zones."""
 
 
 def range_remarks(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
-    """Remarks on columns whose values differ in some file: in size, hour, or distribution."""
+    """Yields warnings for columns whose scale, time of day or distribution varies by file."""
     if len(rows_by_file) < 2:
         return
     for name in next(iter(rows_by_file.values())).column_names:
@@ -39,8 +39,8 @@ def _unit_notes(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
         return
     values = {}
     for path, column in columns.items():
-        known = column.drop_null()
-        floats = np.asarray(known.cast(pa.int64()) if is_time else known, np.float64)
+        non_null = column.drop_null()
+        floats = np.asarray(non_null.cast(pa.int64()) if is_time else non_null, np.float64)
         values[path] = floats[np.isfinite(floats)]
     yield from (_hour_notes if is_time else _scale_notes)(name, values)
 
@@ -75,8 +75,8 @@ def _scale_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
         if differ_in_scale(sizes[low], sizes[high]):
             yield (
                 f"{name} is typically {medians[low]:,.6g} in {low.name}, but "
-                f"{medians[high]:,.6g} in {high.name}. If their units or decimal signs differ, "
-                "correct the files"
+                f"{medians[high]:,.6g} in {high.name}. If their units or decimal separators "
+                "differ, correct the files"
             )
             return
 

@@ -1,4 +1,4 @@
-"""Finds the data files of a path, with the columns that folders such as country=de add."""
+"""Finds the data files under a path, and their partition columns (such as country=de)."""
 
 from __future__ import annotations
 
@@ -64,14 +64,14 @@ class DataFile:
 
 
 def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
-    """The data files at the paths; those of a folder are sorted by name.
+    """Lists the data files at the given paths. Files within a folder are sorted by name.
 
     Raises NotFound for a missing path, and BadInput for an unknown file type, an empty folder, or
     outdated files of a Delta, Iceberg or Hudi table.
     """
     files = [file for path in paths for file in _files_of(Path(path))]
     if not files:
-        raise BadInput("no file was given", f"Name one or more files: {NAMES}.")
+        raise BadInput("no file was given", f"Pass one or more files: {NAMES}.")
     parquet = [file for file in files if KINDS.get(file.suffix.lower()) == "parquet"]
     absolute = [PurePosixPath(file.resolve()) for file in parquet]
     folders = (folder for file in absolute for folder in file.parents)
@@ -86,9 +86,9 @@ def data_file(path: str | Path) -> DataFile:
     compression = COMPRESSED.get(suffixes[-1]) if suffixes else None
     kind = KINDS.get(next(iter(suffixes[-2 if compression else -1 :]), ""))
     if kind is None or (compression and kind not in ("csv", "json")):
-        named = "".join(suffixes[-1:]) or "no suffix"
+        extension = "".join(suffixes[-1:]) or "no suffix"
         raise BadInput(
-            f"{path.name} cannot be read: {named} is not a known file type", f"Use {NAMES}."
+            f"{path.name} cannot be read: {extension} is not a known file type", f"Use {NAMES}."
         )
     return DataFile(path, kind, compression, FrozenMap(folder_columns(path)))
 
@@ -102,19 +102,19 @@ def file_digest(path: Path) -> str:
 def _files_of(path: Path) -> Iterator[Path]:
     if not path.exists():
         folder = next(folder for folder in path.absolute().parents if folder.exists())
-        raise NotFound(f"there is no file {path}", f"Look in {folder}.")
+        raise NotFound(f"file {path} not found", f"Check the contents of {folder}.")
     if not path.is_dir():
         yield path
         return
     files = [entry for entry, why in _entries(path) if why is None]
     if not files:
-        what = "; ".join([f"there is no file in {path}", *omission_remarks([path])])
-        raise BadInput(what, f"Name a file or a folder of files: {NAMES}.")
+        what = "; ".join([f"no files found in {path}", *omission_remarks([path])])
+        raise BadInput(what, f"Pass a file or a folder of files: {NAMES}.")
     yield from files
 
 
 def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
-    """The files below a folder, sorted, and whatever is left out, with the reason."""
+    """Walks a folder in sorted order, yielding each entry and the reason to skip it, if any."""
     for entry in sorted(folder.iterdir()):
         if entry.name.startswith((".", "_")):  # by convention no data: _SUCCESS, .part-0.crc
             yield entry, "names that begin with _ or a dot are only read if you pass them directly"
@@ -131,7 +131,7 @@ def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
 
 
 def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:
-    """Remarks that name the files and subfolders which ``data_files`` leaves out of folders."""
+    """Yields warnings that list the files and subfolders skipped by ``data_files``."""
     for folder in filter(Path.is_dir, map(Path, paths)):
         omitted: dict[str, list[str]] = {}
         checksums = 0
@@ -141,9 +141,9 @@ def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:
             elif why is not None:
                 name = entry.relative_to(folder).as_posix() + "/" * os.path.isdir(entry)
                 omitted.setdefault(why, []).append(name)
-        yield from (f"left out {', '.join(names)}: {why}" for why, names in omitted.items())
+        yield from (f"skipped {', '.join(names)}: {why}" for why, names in omitted.items())
         if checksums:
-            yield f"left out {checksums:,} checksum file{'s' * (checksums > 1)} (.crc)"
+            yield f"skipped {checksums:,} checksum file{'s' * (checksums > 1)} (.crc)"
 
 
 def is_partition(folder: Path) -> bool:
@@ -167,7 +167,7 @@ _ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeDecodeError, csv.Error)
 
 @contextmanager
 def undamaged(file: DataFile) -> Iterator[None]:
-    """Raises BadInput if the file cannot be read. Errors of a storage remain what they are."""
+    """Converts read errors to BadInput. Remote storage errors propagate unchanged."""
     try:
         yield
     except _ERRORS as error:
@@ -176,5 +176,5 @@ def undamaged(file: DataFile) -> Iterator[None]:
         why = str(error).partition("\n")[0]
         raise BadInput(
             f"{file.name} cannot be read as {_KINDS.get(file.kind, file.kind)}: {why}",
-            "Check that the file was written completely and that its suffix is right.",
+            "Check that the file was written completely and has the right extension.",
         ) from None

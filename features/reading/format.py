@@ -1,4 +1,4 @@
-"""The format options for what data does not show: time zones, decimal sign, encoding."""
+"""Format options that cannot be inferred from data: time zone, decimal separator, encoding."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
 
 UNITS = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
-"""The units of numeric times since 1970, and how many of them a second has."""
+"""Unix timestamp units, mapped to ticks per second."""
 ORDERS = ("day-first", "month-first", "year-first")
 SERIAL = "serial"
 """Dates as spreadsheets store them: the number of days since 30 December 1899."""
@@ -26,7 +26,7 @@ BY_COLUMN = {
     "read_as": '{"amount": {"unknown": None}, "city": {"PARIS": "Paris"}}',
     "optional": '["coupon"]',
 }
-"""The options that name columns, each with an example."""
+"""The per-column options, each with an example."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +36,11 @@ class Format:
     ``times`` is the time zone of times without one, such as Europe/Berlin, or the unit of numeric
     times. ``dates`` is the order of the parts of dates such as 01/02/25 or 250201, ``serial``
     for a spreadsheet's day numbers, or ``months`` for Nov-25 and 202511. ``decimal`` is the decimal
-    sign of numbers in text, ``encoding`` the encoding of a text file, and ``sheet`` the sheet of a
+    separator, ``encoding`` the encoding of a text file, and ``sheet`` the sheet of a
     workbook.
 
-    The other options are by column. ``units`` has the sign that is written beside numbers, such as
-    ``$`` or ``%``. ``read_as`` has texts that stand for another text, or for None. ``optional``
+    The other options are by column. ``units`` holds the symbol written next to numbers, such as
+    ``$`` or ``%``. ``read_as`` maps strings to a replacement, or to None. ``optional``
     lists the columns that a file may lack.
 
     Raises BadInput for an invalid value.
@@ -60,18 +60,18 @@ class Format:
             if name in BY_COLUMN:
                 object.__setattr__(self, name, _checked(name, value))
             elif not isinstance(value, str):
-                raise BadInput(f"{name}={value!r} is not text", "Write it in quotes.")
+                raise BadInput(f"{name}={value!r} is not a string", "Put it in quotes.")
         if self.times is not None and self.times not in UNITS:
             _check_zone(self.times)
         _check_choice("dates", self.dates, DATES)
         _check_choice("decimal", self.decimal, DECIMALS)
         if self.encoding is not None and not _is_encoding(self.encoding):
-            what = f"there is no encoding {self.encoding!r}"
+            what = f"unknown encoding {self.encoding!r}"
             raise BadInput(what, "Use, for example, cp1252 or utf-16.")
 
     @property
     def zone(self) -> str | None:
-        """The time zone of times without one, if set."""
+        """The time zone for naive times, if set."""
         return None if self.times in UNITS else self.times
 
     @property
@@ -80,7 +80,7 @@ class Format:
         return self.times if self.times in UNITS else None
 
     def over(self, other: Format) -> Format:
-        """This format, with the options of ``other`` where it sets none."""
+        """Returns this format with unset options filled in from ``other``."""
         return replace(other, **self.given())
 
     def given(self) -> Mapping[str, Any]:
@@ -90,7 +90,7 @@ class Format:
 
 
 def _checked(name: str, value: Any) -> Any:
-    """An immutable copy of an option that names columns; None if it is empty."""
+    """Validates a per-column option and returns an immutable copy, or None if it is empty."""
     if name == "optional":
         if isinstance(value, (list, tuple)) and all(isinstance(each, str) for each in value):
             return tuple(value) or None
@@ -103,7 +103,7 @@ def _checked(name: str, value: Any) -> Any:
 
 
 def _is_mapping(value: Any, kind: Any) -> bool:
-    """Whether the value maps texts to values of a kind."""
+    """Checks whether the value is a mapping from strings to instances of ``kind``."""
     return isinstance(value, Mapping) and all(
         isinstance(key, str) and isinstance(each, kind) for key, each in value.items()
     )
@@ -116,7 +116,7 @@ def _check_zone(name: str) -> None:
         hint = did_you_mean(name, zoneinfo.available_timezones(), "zones") if name else ""
         # The names closest to UTC+2 are UTC and Etc/GMT+2, and both mean other offsets.
         if not hint.startswith("Did") or any(map(str.isdigit, name)):
-            hint = "Use a name such as UTC or Europe/Berlin, or the unit of numbers: s, ms, us, ns."
+            hint = "Use a name such as UTC or Europe/Berlin, or a timestamp unit: s, ms, us, ns."
         raise BadInput(f"times={name!r} is not a time zone", hint) from None
 
 

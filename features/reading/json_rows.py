@@ -42,10 +42,10 @@ KeyCheck = Callable[[str, Sequence[str]], None]
 
 @dataclass(frozen=True, slots=True)
 class JsonRows(Reader):
-    """A JSON file. ``document`` has its rows if they are inside of a single object.
+    """A JSON file.
 
-    ``repeated`` are the keys that this object repeats, and ``reads_every_key`` says that
-    values depend on more keys than those in the names of columns.
+    If the file is a single object, ``document`` holds its rows and ``repeated`` its duplicate keys.
+    ``reads_every_key`` is set when values also depend on keys that are not column names.
     """
 
     encoding: str = "utf-8"
@@ -60,10 +60,12 @@ class JsonRows(Reader):
         single, repeated = _single_object(file, encoding)
         document = None if single is None else rows_of(single, columns)
         rows = _rows(file, encoding, document, lambda position, keys: None)
-        first = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
-        top = dict.fromkeys(name for row in first for name in row)
-        names = dict.fromkeys(name for row in first for name in names_of(row, columns))
-        has_objects = any(isinstance(value_of(r, n), dict) for r in first[:_LINES] for n in columns)
+        sample = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
+        top = dict.fromkeys(name for row in sample for name in row)
+        names = dict.fromkeys(name for row in sample for name in names_of(row, columns))
+        has_objects = any(
+            isinstance(value_of(r, n), dict) for r in sample[:_LINES] for n in columns
+        )
         # In a document of rows, keys such as "data" are not columns but still hold values.
         reads_every_key = has_objects or (document is not None and document != [single])
         return cls(
@@ -77,10 +79,10 @@ class JsonRows(Reader):
         )
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """The rows with these columns, as lists of JSON values."""
+        """Yields the named columns in batches, as lists of JSON values."""
         used = {*names, *(part for name in names for part in name.split("."))}
 
-        def refuse_repeated(position: str, keys: Sequence[str]) -> None:
+        def reject_duplicates(position: str, keys: Sequence[str]) -> None:
             for key in keys:
                 if self.reads_every_key or key in used:
                     raise BadInput(
@@ -88,29 +90,29 @@ class JsonRows(Reader):
                         "Remove or rename one of them.",
                     )
 
-        refuse_repeated("", self.repeated)
-        rows = _rows(self.file, self.encoding, self.document, refuse_repeated)
-        known = {*self.top, *names, *(name.partition(".")[0] for name in names)}
-        while some := list(itertools.islice(rows, _PIECE_ROWS)):
-            objects = [row for _, row in some]
+        reject_duplicates("", self.repeated)
+        rows = _rows(self.file, self.encoding, self.document, reject_duplicates)
+        seen_fields = {*self.top, *names, *(name.partition(".")[0] for name in names)}
+        while batch := list(itertools.islice(rows, _PIECE_ROWS)):
+            objects = [row for _, row in batch]
             columns = {name: values_of(objects, name) for name in names}
-            late = sorted(set[str]().union(*objects) - known)
-            known.update(late)
-            remarks = [self._late_fields(late)] if late else []
-            yield Piece(columns, len(some), some[0][0], remarks=remarks)
+            new_fields = sorted(set[str]().union(*objects) - seen_fields)
+            seen_fields.update(new_fields)
+            remarks = [self._late_fields(new_fields)] if new_fields else []
+            yield Piece(columns, len(batch), batch[0][0], remarks=remarks)
 
     def _late_fields(self, names: Sequence[str]) -> str:
-        shown = ", ".join(map(repr, names[:_SHOWN])) + ", …" * (len(names) > _SHOWN)
+        listing = ", ".join(map(repr, names[:_SHOWN])) + ", …" * (len(names) > _SHOWN)
         return (
-            f"{self.file.name}: left out {shown}, which the first {_PIECE_ROWS:,} rows do not "
-            "have. To load such a field, name it in schema= exactly as the file spells it"
+            f"{self.file.name}: skipped {listing}, which the first {_PIECE_ROWS:,} rows do not "
+            "have. To load such a field, add it to schema= exactly as the file spells it"
         )
 
 
-def names_of(row: Mapping[str, Any], columns: Collection[str], above: str = "") -> Iterator[str]:
-    """The names of a row's values. Objects are flattened, unless they are wanted as a whole."""
+def names_of(row: Mapping[str, Any], columns: Collection[str], prefix: str = "") -> Iterator[str]:
+    """Yields a row's field paths. Nested objects are flattened unless listed in ``columns``."""
     for name, value in row.items():
-        path = f"{above}{name}"
+        path = f"{prefix}{name}"
         if isinstance(value, dict) and path not in columns:
             yield from names_of(value, columns, f"{path}.")
         elif value is not None or not any(name.startswith(f"{path}.") for name in columns):
@@ -118,14 +120,14 @@ def names_of(row: Mapping[str, Any], columns: Collection[str], above: str = "") 
 
 
 def values_of(rows: Sequence[Mapping[str, Any]], name: str) -> list[Any]:
-    """The values of a column, which may be nested: address.city."""
+    """Returns a column's values. ``name`` may be a nested path such as address.city."""
     if "." in name:
         return [value_of(row, name) for row in rows]
     return [row.get(name) for row in rows]
 
 
 def value_of(row: Mapping[str, Any], name: str) -> Any:
-    """The value of a column in a row; the column may be nested: address.city."""
+    """Returns a row's value for ``name``, which may be a nested path such as address.city."""
     if name in row or "." not in name:
         return row.get(name)
     top, _, rest = name.partition(".")
@@ -150,9 +152,9 @@ def _rows(
 
 
 def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None, list[str]]:
-    """The object that the file consists of, and the keys that are repeated in it.
+    """Parses a file that consists of one object. Returns the object and its duplicate keys.
 
-    The object is None if it is only the first one, or too large.
+    The object is None if the file has several objects or is too large.
     """
     try:
         with open_text(file, encoding) as stream:
@@ -164,21 +166,21 @@ def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None
             document = parse_json(text)
             repeated = repeated_keys(text) if may_repeat_keys(text, document) else []
     except (ValueError, pa.ArrowInvalid, OSError):
-        return None, []  # whoever reads the rows says what is wrong
+        return None, []  # the error is reported when the rows are read
     return (document, repeated) if isinstance(document, dict) else (None, [])
 
 
 def _of_lines(file: DataFile, lines: io.BufferedReader, check: KeyCheck) -> Rows:
-    whole = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
-    while some := list(itertools.islice(whole, _LINES)):
-        if some[0][0] == 1:
-            some[0] = (1, some[0][1].removeprefix(b"\xef\xbb\xbf"))
-        for (number, _), value in zip(some, _parsed(file, some, check), strict=True):
+    non_blank = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
+    while batch := list(itertools.islice(non_blank, _LINES)):
+        if batch[0][0] == 1:
+            batch[0] = (1, batch[0][1].removeprefix(b"\xef\xbb\xbf"))
+        for (number, _), value in zip(batch, _parsed(file, batch, check), strict=True):
             yield number, _object(file, f"line {number}", value)
 
 
 def _parsed(file: DataFile, lines: Sequence[tuple[int, bytes]], check: KeyCheck) -> Iterator[Any]:
-    """The parsed lines. Parsing all of them at once is much faster, and tried first."""
+    """Parses JSON lines, first trying all at once because that is much faster."""
     try:
         text = b"[" + b",".join(line for _, line in lines) + b"]"
         values = orjson.loads(text)
@@ -207,28 +209,28 @@ def _of_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Row
         json.JSONDecoder(object_pairs_hook=repeated),
         io.TextIOWrapper(stream, "utf-8-sig"),
     )
-    ahead, place, number = text.read(_CHARACTERS).lstrip()[1:], 0, 1
+    buffer, offset, number = text.read(_CHARACTERS).lstrip()[1:], 0, 1
     while True:
-        if spaces := _SPACE.match(ahead, place):
-            place = spaces.end()
-        if ahead[place : place + 1] == "]":
-            # Pages of an API's answers are often saved one after another.
-            rest = ahead[place + 1 :]
+        if spaces := _SPACE.match(buffer, offset):
+            offset = spaces.end()
+        if buffer[offset : offset + 1] == "]":
+            # Paginated API responses are often saved one after another.
+            rest = buffer[offset + 1 :]
             rest += text.read(max(0, _CHARACTERS - len(rest)))
-            ahead, place = rest.lstrip(", \t\r\n"), 1
-            if ahead.startswith("["):
+            buffer, offset = rest.lstrip(", \t\r\n"), 1
+            if buffer.startswith("["):
                 continue
-            if "{" in ahead:
+            if "{" in buffer:
                 raise BadInput(f"{file.name} has more objects after the end of its array", _HINT)
             return
         try:
-            value, place = decoder.raw_decode(ahead, place)
+            value, offset = decoder.raw_decode(buffer, offset)
         except json.JSONDecodeError as error:
             more = text.read(_CHARACTERS)
-            if not more or len(ahead) - place > _MOST_CHARACTERS:
+            if not more or len(buffer) - offset > _MOST_CHARACTERS:
                 what = f"{file.name}, object {number}: not JSON ({error.msg})"
                 raise BadInput(what, _HINT) from None
-            ahead, place = ahead[place:] + more, 0
+            buffer, offset = buffer[offset:] + more, 0
             continue
         if repeated.keys:
             check(f", object {number}", repeated.keys)
@@ -237,10 +239,10 @@ def _of_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Row
         number += 1
 
 
-def _object(file: DataFile, place: str, value: Any) -> dict[str, Any]:
+def _object(file: DataFile, location: str, value: Any) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise BadInput(
-            f"{file.name}, {place}: expected a JSON object, found {type(value).__name__}",
+            f"{file.name}, {location}: expected a JSON object, found {type(value).__name__}",
             'Write {"column": value, …}.',
         )
     return value
@@ -250,29 +252,29 @@ _Row = dict[str, Any]
 
 
 def rows_of(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
-    """The rows in a document, which is the only row if it has no others.
+    """Extracts the rows from a JSON document, or treats the document as a single row.
 
-    ``columns`` are those that the rows should have, if these are known.
+    ``columns`` lists the expected columns, if known.
     """
     if (frame := _of_split(document)) is not None:
         return frame
-    known = {plain(name) for name in columns}
+    column_names = {plain(name) for name in columns}
     cells = list(document.values())
     if cells and all(isinstance(cell, dict) and cell.keys() == cells[0].keys() for cell in cells):
-        if _are_labels(cells[0], known) and not _are_labels(document, known):
+        if _are_labels(cells[0], column_names) and not _are_labels(document, column_names):
             return [{name: document[name][row] for name in document} for row in cells[0]]
-        if _are_labels(document, known) and not _are_labels(cells[0], known):
+        if _are_labels(document, column_names) and not _are_labels(cells[0], column_names):
             return cells
-    if known.isdisjoint(map(plain, document)):
+    if column_names.isdisjoint(map(plain, document)):
         tables = list(_tables(document))
         filled = [table for table in tables if table]
-        if len(filled) == 1 or (known and tables and not filled):
+        if len(filled) == 1 or (column_names and tables and not filled):
             return next(iter(filled), [])
     return [document]
 
 
 def _of_split(document: _Row) -> Sequence[_Row] | None:
-    """The rows of pandas' orient="split", which has names and values apart."""
+    """Reads pandas' orient="split" layout. Returns None for any other layout."""
     names, rows = document.get("columns"), document.get("data")
     if not (isinstance(names, list) and isinstance(rows, list)):
         return None
@@ -281,15 +283,15 @@ def _of_split(document: _Row) -> Sequence[_Row] | None:
     return [dict(zip(map(str, names), row, strict=True)) for row in rows]
 
 
-def _are_labels(names: Mapping[str, Any], known: Collection[str]) -> bool:
-    """Whether the names are those of rows, not of columns."""
-    if known:
-        return not any(plain(name) in known for name in names)
+def _are_labels(names: Mapping[str, Any], column_names: Collection[str]) -> bool:
+    """Checks whether the keys are row labels rather than column names."""
+    if column_names:
+        return not any(plain(name) in column_names for name in names)
     return all(name.isdigit() for name in names)
 
 
 def _tables(value: Any) -> Iterator[Sequence[_Row]]:
-    """The lists of objects in a document, but not those inside of rows."""
+    """Yields the lists of objects in a document, without descending into rows."""
     if isinstance(value, dict):
         for part in value.values():
             yield from _tables(part)

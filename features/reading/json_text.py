@@ -1,4 +1,4 @@
-"""Parses JSON, also as Python writes it."""
+"""Parses JSON, including the NaN and Infinity that Python writes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import orjson
 
 
 def parse_json(text: bytes) -> Any:
-    """The value in a text. NaN and Infinity, which Python writes, are numbers.
+    """Parses JSON, accepting NaN and Infinity as numbers.
 
     Raises JSONDecodeError.
     """
@@ -38,13 +38,13 @@ def may_repeat_keys(text: bytes, value: object) -> bool:
 
 
 class RepeatedKeys:
-    """An ``object_pairs_hook`` that collects the keys which an object has with different values."""
+    """An ``object_pairs_hook`` that collects duplicate keys with conflicting values."""
 
     def __init__(self) -> None:
         self.keys: list[str] = []
 
     def __call__(self, pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
-        """The object, with the last value of each key."""
+        """Builds the object, keeping the last value of each key."""
         values = dict(pairs)
         if len(values) < len(pairs):
             self.keys += [k for k, v in pairs if v is not values[k] and v != values[k]]
@@ -52,7 +52,7 @@ class RepeatedKeys:
 
 
 def repeated_keys(text: bytes) -> list[str]:
-    """The keys that some object in a JSON text has with different values."""
+    """Returns the duplicate keys with conflicting values in a JSON document."""
     hook = RepeatedKeys()
     json.loads(text, object_pairs_hook=hook)
     return hook.keys

@@ -1,4 +1,4 @@
-"""Detects the layout of delimited text: separator, header and decimal sign."""
+"""Detects the layout of delimited text: separator, header and decimal separator."""
 
 from __future__ import annotations
 
@@ -63,36 +63,36 @@ class LaidOut(Reader):
         first_row: int = 1,
         lines: Sequence[ExtraRow] = (),
     ) -> Piece:
-        """The named ones of all of the file's columns, without rows that are empty or not data.
+        """Builds a batch of the named columns, dropping empty rows and non-data rows.
 
-        ``lines`` were left out before, and are reported together with those rows.
+        ``lines`` were skipped earlier, and are reported together with those rows.
         """
         values = {name: columns[self.names.index(name)] for name in names}
         extra = extra_rows(self.names, columns, first_row, self.layout.decimal)
         remarks = tuple(described(self.file.name, [*extra.values(), *lines]))
-        kept = np.zeros(len(columns[0]), np.bool_)
+        keep = np.zeros(len(columns[0]), np.bool_)
         for column in values.values():
-            kept |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
-        if names and not kept.all():
-            remarks += self._without_values(columns, ~kept, extra, first_row)
-        kept[[index for index, row in extra.items() if not row.is_kept]] = False
+            keep |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
+        if names and not keep.all():
+            remarks += self._without_values(columns, ~keep, extra, first_row)
+        keep[[index for index, row in extra.items() if not row.is_kept]] = False
         numbers = None
-        if not kept.all():
-            values = {name: column.filter(pa.array(kept)) for name, column in values.items()}
-            numbers = (np.flatnonzero(kept) + first_row).tolist()
-        return Piece(values, int(kept.sum()), first_row, self.layout.decimal, numbers, remarks)
+        if not keep.all():
+            values = {name: column.filter(pa.array(keep)) for name, column in values.items()}
+            numbers = (np.flatnonzero(keep) + first_row).tolist()
+        return Piece(values, int(keep.sum()), first_row, self.layout.decimal, numbers, remarks)
 
     def _without_values(
         self, columns: Sequence[pa.Array], is_empty: Mask, extra: Iterable[int], first_row: int
     ) -> tuple[str, ...]:
-        """A remark on rows that are empty in the columns that are read, but not in the others."""
+        """Returns a warning about rows that have values only in unread columns."""
         filled = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
         is_lost = is_empty & np.any(filled, axis=0)
         is_lost[list(extra)] = False  # these have their own remark
         kind = "values only in columns that are not read"
         rows = np.flatnonzero(is_lost) + first_row
         more = f", and {len(rows) - 1:,} more like it" if len(rows) > 1 else ""
-        return (f"{self.file.name}: left out row {rows[0]} with {kind}{more}",) if len(rows) else ()
+        return (f"{self.file.name}: skipped row {rows[0]} with {kind}{more}",) if len(rows) else ()
 
 
 def layout_of(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:
@@ -101,14 +101,14 @@ def layout_of(text: str, columns: Mapping[str, DType], decimal: str | None = Non
     The header is the row with most of the declared columns, or else the first that is as wide as
     the table.
     """
-    named, declared = _SEPARATOR_LINE.match(text), {plain(name) for name in columns}
-    separators = named[1] if named else _SEPARATORS
-    rows = {each: _with_equal_ends([*_rows(text, each, bool(named))]) for each in separators}
-    separator, at = max(
-        ((s, i) for s, of_sign in rows.items() for i in range(min(len(of_sign), _MOST_ABOVE))),
-        key=lambda place: _score(rows[place[0]], place[1], declared),
+    sep_line, declared = _SEPARATOR_LINE.match(text), {plain(name) for name in columns}
+    separators = sep_line[1] if sep_line else _SEPARATORS
+    rows = {each: _with_equal_ends([*_rows(text, each, bool(sep_line))]) for each in separators}
+    separator, header_index = max(
+        ((s, i) for s, sample in rows.items() for i in range(min(len(sample), _MOST_ABOVE))),
+        key=lambda candidate: _score(rows[candidate[0]], candidate[1], declared),
     )
-    (lines, names), below = rows[separator][at], rows[separator][at + 1 :]
+    (lines, names), below = rows[separator][header_index], rows[separator][header_index + 1 :]
     cells = [row for _, row in below]
     spaced = all(cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell)
     sign = decimal or decimal_of(names, cells, columns, separator)
@@ -129,16 +129,16 @@ def decimal_of(
     columns: Mapping[str, DType],
     separator: str,
 ) -> str | None:
-    """The decimal sign that the first rows prove, or UNCLEAR where both are common.
+    """Infers the decimal separator from sample rows. Returns UNCLEAR if either is plausible.
 
     Columns of unknown type are only considered if none is declared as float.
     """
     types = {plain(name): dtype for name, dtype in columns.items()}
     kinds = [types.get(plain(name)) for name in names]
-    telling = ("float",) if "float" in kinds else (None,)
-    numbers = [c for row in rows for c, k in zip(row, kinds, strict=False) if k in telling]
-    whole = [c for row in rows for c, k in zip(row, kinds, strict=False) if k == "int"]
-    return decimal_sign([*numbers, *whole], whole) or (None if separator == "," else UNCLEAR)
+    relevant_types = ("float",) if "float" in kinds else (None,)
+    numbers = [c for row in rows for c, k in zip(row, kinds, strict=False) if k in relevant_types]
+    integers = [c for row in rows for c, k in zip(row, kinds, strict=False) if k == "int"]
+    return decimal_sign([*numbers, *integers], integers) or (None if separator == "," else UNCLEAR)
 
 
 def _rows(text: str, separator: str, is_named: bool) -> Iterator[Row]:
@@ -157,10 +157,10 @@ def _with_equal_ends(rows: Sequence[Row]) -> Sequence[Row]:
     return [(n, [*cells, ""] if len(cells) == width - 1 else cells) for n, cells in rows]
 
 
-def _score(rows: Sequence[Row], at: int, columns: Set[str]) -> tuple[int, ...]:
-    """The score of a row as the header: declared columns, rows of equal width, non-empty names."""
-    cells = rows[at][1]
-    named = len(columns & {plain(cell) for cell in cells})
-    alike = sum(len(other) == len(cells) for _, other in rows[:_MOST_ABOVE]) * (len(cells) > 1)
+def _score(rows: Sequence[Row], index: int, columns: Set[str]) -> tuple[int, ...]:
+    """Scores a header candidate by declared columns, rows of equal width, and non-empty names."""
+    cells = rows[index][1]
+    matches = len(columns & {plain(cell) for cell in cells})
+    same_width = sum(len(other) == len(cells) for _, other in rows[:_MOST_ABOVE]) * (len(cells) > 1)
     names = sum(bool(cell.strip()) for cell in cells[1:])  # pandas and R do not name row numbers
-    return named, alike, names, -at
+    return matches, same_width, names, -index

@@ -1,4 +1,4 @@
-"""Finds declared columns in a file, also if spelled differently, or as fields of structs."""
+"""Matches declared columns to a file's columns, allowing spelling variants and struct fields."""
 
 from __future__ import annotations
 
@@ -21,25 +21,25 @@ def is_named_like_an_id(name: str) -> bool:
     return bool(_ID.search(name))
 
 
-def matched(place: str, columns: Iterable[str], there: Sequence[str]) -> dict[str, str]:
-    """Maps each of the columns that a file has to its name ``there``.
+def matched(file_name: str, columns: Iterable[str], file_columns: Sequence[str]) -> dict[str, str]:
+    """Maps each declared column to its matching name in ``file_columns``, if any.
 
     ``Order ID`` and ``ORDER_ID`` match ``order_id`` unless the file has that name, too. Raises
     BadInput if several columns of the file match one.
     """
-    alike: dict[str, list[str]] = {}
-    for name in there:
+    by_spelling: dict[str, list[str]] = {}
+    for name in file_columns:
         # macOS stores accents as characters of their own.
         for spelling in {plain(name), plain(unicodedata.normalize("NFC", name))}:
-            alike.setdefault(spelling, []).append(name)
+            by_spelling.setdefault(spelling, []).append(name)
     names = {}
     for name in columns:
-        exact, similar = there.count(name), alike.get(plain(name), [])
+        exact, similar = file_columns.count(name), by_spelling.get(plain(name), [])
         if exact > 1:
-            raise BadInput(f"{place} has two columns {name!r}", "Rename one of them.")
+            raise BadInput(f"{file_name} has two columns {name!r}", "Rename one of them.")
         if not exact and len(similar) > 1:
             both = " and ".join(map(repr, similar))
-            what = f"{place} has {both}: either could be {name!r}"
+            what = f"{file_name} has {both}: either could be {name!r}"
             raise BadInput(what, "Rename one of them.")
         if similar:
             names[name] = name if exact else similar[0]
@@ -47,7 +47,7 @@ def matched(place: str, columns: Iterable[str], there: Sequence[str]) -> dict[st
 
 
 def doubled(names: Iterable[str]) -> frozenset[str]:
-    """The names that several columns have."""
+    """Returns the names that occur more than once."""
     return frozenset(name for name, count in Counter(names).items() if count > 1)
 
 
@@ -62,7 +62,7 @@ def plain(name: str) -> str:
 
 
 def header_remarks(headers: Mapping[str, str]) -> Iterator[str]:
-    """A remark if the headers of one column, by file, differ in a symbol such as $, % or <."""
+    """Yields a warning if a column's header differs between files by a symbol such as $ or %."""
     examples: dict[str, str] = {}
     for file, header in headers.items():
         symbols = [c for c in header if c in "%‰#" or unicodedata.category(c).startswith("S")]
@@ -75,7 +75,7 @@ def header_remarks(headers: Mapping[str, str]) -> Iterator[str]:
 
 
 def flattened(schema: pa.Schema) -> tuple[Sequence[str], Sequence[str], pa.Schema]:
-    """The names of the columns, the names with structs flattened, and the types of all of them."""
+    """Returns the top-level names, the flattened names, and a schema that covers both."""
     flat = [part for field in schema for part in _leaves(field, field.name)]
     parts = [field for field in flat if field.name not in schema.names]
     return schema.names, [field.name for field in flat], pa.schema([*schema, *parts])
@@ -90,7 +90,7 @@ def _leaves(field: pa.Field, name: str) -> Iterator[pa.Field]:
 
 
 def top_columns(schema: pa.Schema, names: Sequence[str]) -> list[str]:
-    """The top-level columns that contain the named ones."""
+    """Returns the top-level columns that contain the given, possibly nested, columns."""
     return [f.name for f in schema if any(n == f.name or n.startswith(f"{f.name}.") for n in names)]
 
 
@@ -98,5 +98,5 @@ def nested_column(batch: pa.RecordBatch | pa.Table, name: str) -> pa.Array:
     """A column, or the field of a struct by its dotted name; null where the struct is null."""
     if name in batch.schema.names:
         return batch.column(name)
-    top = next(one for one in batch.schema.names if name.startswith(f"{one}."))
+    top = next(parent for parent in batch.schema.names if name.startswith(f"{parent}."))
     return pc.struct_field(batch.column(top), name.removeprefix(f"{top}.").split("."))

@@ -74,7 +74,7 @@ class Inference:
     is_empty: bool = True
 
     def see(self, column: Column, texts: pa.Array) -> None:
-        """Rules out the types that do not fit more values of the column."""
+        """Narrows the candidate types using another batch of values."""
         texts = blanked(texts, MISSING)
         if texts.null_count < len(texts):
             self.is_empty = False
@@ -151,7 +151,7 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
     if natural not in ("str", "time") or pc.all(pc.match_substring_regex(texts, r"^\d*$")).as_py():
         return natural, why
     for dtype, read in (("float", floats), ("time", times_of_text)):
-        # Ids are no numbers, although they look like them.
+        # Ids may look like numbers, but must stay strings.
         if dtype == "float" and pc.any(pc.match_substring_regex(texts, CODES)).as_py():
             continue
         try:

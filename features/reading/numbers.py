@@ -1,6 +1,6 @@
 """Parses numbers and booleans in text, as spreadsheets and databases write them.
 
-Ambiguous numbers are refused: 1,280 may mean 1280 or 1.28, unless the decimal sign is known.
+Ambiguous numbers are rejected: 1,280 may mean 1280 or 1.28 unless the decimal separator is known.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ PLACEHOLDERS = frozenset(
     | {"#n/a", "#div/0!", "#value!", "#ref!", "#name?", "#num!", "#null!", "#error!", "\\n"}
     | {"#nv", "#wert!", "null", "(null)", "<null>", "<na>", "(blank)", "nan", "nat"}
 )
-"""What people and spreadsheets put in a cell that has no value, in lower case."""
+"""Lowercase placeholders that people and spreadsheets use for missing values."""
 CURRENCIES = (
     r"(?:US|AU?|CA?|NZ|HK|R|S)?\$|[€£¥₹₩₽₺₪฿]|zł|Kč|kr\.?|Rs\.?"
     r"|USD|EUR|GBP|JPY|CHF|CAD|AUD|CNY|INR|SEK|NOK|DKK|PLN|BRL|MXN"
 )
 UNIT_NAMES = r"[mk]?g|lbs?|oz|[mck]?m|mi|ft|m[²³]|km/h|mph|m?[lL]|ms|sec|min|h|kWh?|[kKMGT]B|°[CF]?"
 _CREDIT_OR_DEBIT = r"(?i:cr|dr)\b"
-"""Not units but signs, and which of them is negative depends on the kind of account."""
+"""Credit and debit markers. Which one is negative depends on the account type."""
 WITH_UNIT = re.compile(
     rf"\s*[-+(\u2212]?\s*(?P<before>{CURRENCIES})?\s*[-\u2212]?"
     r"(?P<number>\d(?:[\d.,'\s]*\d)?)(?:-(?!\w))?"
@@ -43,9 +43,9 @@ _FEWEST_THOUSANDS = 10
 _NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
 _SPECIAL = r"[+-]?(?:inf|infinity|nan)"
 _GAP = "[ '\u2019\u00a0\u202f]"
-"""Thousands separators that cannot be a decimal sign."""
+"""Thousands separators that cannot be a decimal separator."""
 _SIGNS = {".": (r"\.", ","), ",": (",", r"\.")}
-"""For each decimal sign: itself and the thousands separator that goes with it, both escaped."""
+"""Maps each decimal separator to regexes for itself and its thousands separator."""
 _PLAIN = r"(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?"
 _FLOATS = {
     sign: rf"(?:\d+{point}?\d*|{point}\d+)(?:e[+-]?\d+)?"
@@ -93,28 +93,28 @@ def strict_cast(texts: pa.Array, kind: pa.DataType) -> pa.Array | None:
 
 
 def decimal_sign(numbers: Iterable[str], whole: Iterable[str] = ()) -> str | None:
-    """The decimal sign that the numbers prove; None if they prove none, or both.
+    """Infers the decimal separator. Returns None if the evidence is missing or conflicting.
 
     ``whole`` are numbers without a fraction.
     """
     numbers, whole = [_unsigned(n) for n in numbers], [_unsigned(n) for n in whole]
-    shown = _shown(numbers, whole) or _shown(_bare(numbers), _bare(whole))
-    return shown.pop() if len(shown) == 1 else None
+    separators = _shown(numbers, whole) or _shown(_bare(numbers), _bare(whole))
+    return separators.pop() if len(separators) == 1 else None
 
 
 def _unsigned(text: str) -> str:
-    """A number without the signs that accounts use for negative amounts."""
+    """Strips accounting notation for negative amounts, such as parentheses."""
     text = text.strip().removeprefix("\u2212")
     return text.strip("()-") if text.endswith((")", "-")) and re.match(_NEGATIVE, text) else text
 
 
 def _shown(numbers: Iterable[str], whole: Iterable[str]) -> set[str]:
-    shown = {sign for n in numbers for sign, form in _PROVES.items() if form.fullmatch(n)}
-    return shown | {sign for n in whole for sign, form in _WHOLE.items() if form.fullmatch(n)}
+    separators = {sign for n in numbers for sign, form in _PROVES.items() if form.fullmatch(n)}
+    return separators | {sign for n in whole for sign, form in _WHOLE.items() if form.fullmatch(n)}
 
 
 def _bare(texts: Iterable[str]) -> list[str]:
-    """The numbers that have a unit, without it."""
+    """Returns the numeric part of each value that has a unit."""
     matches = (WITH_UNIT.fullmatch(text) for text in texts if "." in text or "," in text)
     return [match["number"] for match in matches if match and (match["before"] or match["after"])]
 
@@ -148,7 +148,7 @@ def floats(column: Column, texts: pa.Array) -> pa.Array:
 
 
 def _count_possible_thousands(texts: pa.Array) -> int:
-    """How many numbers have a point, if many do and each could separate thousands; else 0."""
+    """Counts numbers like 1.250. Returns 0 if there are few, or any point must be decimal."""
     for part in (texts[:_FIRST_ROWS], texts):  # the first rows usually rule it out
         dotted = pc.utf8_trim_whitespace(part.filter(pc.match_substring(part, ".")))
         if _matches(dotted, _TWO_READINGS).false_count:
@@ -207,8 +207,8 @@ def _numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> 
     raise column.bad_value(bad, texts[bad].as_py(), f"is not {dtype}", HINTS[dtype])
 
 
-def _matches(texts: pa.Array, form: str) -> pa.Array:
-    return pc.fill_null(pc.match_substring_regex(texts, form), False)
+def _matches(texts: pa.Array, pattern: str) -> pa.Array:
+    return pc.fill_null(pc.match_substring_regex(texts, pattern), False)
 
 
 def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> None:
@@ -219,13 +219,17 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
     text = texts[bad].as_py()
     forms = {"float": _FLOATS, "int": _INTS}.get(dtype, {})
     number = _unsigned(text).lstrip("+-")
-    fitting = [sign for sign in (".", ",") if sign in forms and re.fullmatch(forms[sign], number)]
-    if len(fitting) == 2 and column.decimal not in fitting:
-        hint = "Name the decimal sign with --decimal , or --decimal ."
+    candidates = [
+        sign for sign in (".", ",") if sign in forms and re.fullmatch(forms[sign], number)
+    ]
+    if len(candidates) == 2 and column.decimal not in candidates:
+        hint = "Specify the decimal separator with --decimal , or --decimal ."
         raise column.unclear(bad, f"{text!r} can be read in two ways", hint)
-    if fitting:
-        known = f", as the decimal sign is {column.decimal!r}" if column.decimal in _WHOLE else ""
-        raise column.bad_value(bad, text, f"is not {dtype}{known}", f"Use --decimal {fitting[0]}")
+    if candidates:
+        why = (
+            f", as the decimal separator is {column.decimal!r}" if column.decimal in _WHOLE else ""
+        )
+        raise column.bad_value(bad, text, f"is not {dtype}{why}", f"Use --decimal {candidates[0]}")
     if forms and re.search(rf"\d\s*(?:{_CREDIT_OR_DEBIT}\.?|-)\s*$|^\s*\(\d+\)\s*$", text):
         hint = "If it is negative, write it with a minus sign in front; otherwise, without a sign."
         raise column.bad_value(bad, text, f"is not {dtype}, because its sign is unclear", hint)
@@ -238,9 +242,9 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
 
 HINTS = {
     "bool": "Write true or false; leave the field empty for null.",
-    "float": "Write a number with a point, or NaN; leave the field empty for null.",
+    "float": "Write a number such as 1.5, or NaN; leave the field empty for null.",
     "int": "Write a whole number below 2^63; leave the field empty for null.",
-    "str": "Write text.",
+    "str": "Put the value in quotes.",
     "time": "Write ISO 8601 with a zone: 2013-01-01T10:00:00Z.",
 }
 """The hint for each type."""

@@ -1,4 +1,4 @@
-"""Reads pandas' periods as text such as 2025-03. Files store them as integers that mislead."""
+"""Reads pandas periods as strings such as 2025-03, instead of the stored ordinals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The interface of readers: a file's columns, and its rows in pieces of limited size."""
+"""The file reader interface: column names, and rows in bounded batches."""
 
 from __future__ import annotations
 
@@ -14,11 +14,14 @@ from tondo.features.reading.files import DataFile
 PIECE_ROWS = 500_000
 
 
-def row_ranges(rows: Sequence[int], most: int) -> Iterator[range]:
-    """Ranges of successive parts, which have these ``rows``: one part, or at most ``most`` rows."""
+def row_ranges(rows: Sequence[int], max_rows: int) -> Iterator[range]:
+    """Groups consecutive parts into ranges of at most ``max_rows`` rows.
+
+    ``rows`` holds each part's row count. An oversized part gets its own range.
+    """
     start = total = 0
     for part, count in enumerate(rows):
-        if part > start and total + count > most:
+        if part > start and total + count > max_rows:
             yield range(start, part)
             start, total = part, 0
         total += count
@@ -28,10 +31,10 @@ def row_ranges(rows: Sequence[int], most: int) -> Iterator[range]:
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """Some rows of a file, in the file's own types.
+    """A batch of rows from a file, in the file's native types.
 
     ``first_row`` counts from 1. Columns are Arrow arrays or lists of JSON values. ``decimal`` is
-    the decimal sign of numbers in text, as explained at ``Column``. If rows were left out,
+    the decimal separator (see ``Column``). If rows were skipped,
     ``row_numbers`` has the numbers of the remaining ones, and ``remarks`` the reasons.
     """
 

@@ -1,4 +1,4 @@
-"""Previews files: columns with their types, first values, and what is unclear."""
+"""Previews a file's columns, types, first values and ambiguities."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tondo.features.reading.workbook import SheetRows
 from tondo.features.values.dtypes import DType, element_of
 
 _ENOUGH, _MOST_TEXTS = 200, 8
-"""The number of values that show a rule, and of texts that can be the only ones."""
+"""The minimum sample size for suggesting a rule, and the maximum size of an ``is_in`` list."""
 SAMPLE_ROWS = 10_000
 """The number of rows from which types are inferred."""
 _NAME = re.compile(r"[a-z]\w*(\.\w+)*")
@@ -36,9 +36,9 @@ _SEPARATORS = {"\t": "tabs", ",": "commas", ";": "semicolons", "|": "bars"}
 class PreviewColumn:
     """A column as it would be read.
 
-    ``type`` is None if the type is unclear or the column would be left out; ``why`` and ``hint``
+    ``type`` is None if the type is unclear or the column would be skipped; ``why`` and ``hint``
     explain it. ``values`` are from the first rows, unconverted if there is no type. ``rule`` is a
-    condition that all of the sample fulfils, as Python source, or empty.
+    condition that the whole sample satisfies, as Python source, or empty.
     """
 
     name: str
@@ -62,14 +62,14 @@ def preview(
 ) -> Preview:
     """Reads the beginning of a file, with the types of ``schema`` or with inferred ones."""
     reader, declared = open_file(file, format, schema or {}), schema or {}
-    twice = doubled(reader.names)
-    names = [name for name in reader.names if name and name not in twice]
-    declared_names = {there: n for n, there in matched(file.name, declared, names).items()}
+    duplicates = doubled(reader.names)
+    names = [name for name in reader.names if name and name not in duplicates]
+    declared_names = {header: n for n, header in matched(file.name, declared, names).items()}
     piece = next(pieces_of(reader, names), None) if names else None
     columns = []
-    for there in names:
-        values = [] if piece is None else piece.columns[there][:SAMPLE_ROWS]
-        name = declared_names.get(there, there)
+    for header in names:
+        values = [] if piece is None else piece.columns[header][:SAMPLE_ROWS]
+        name = declared_names.get(header, header)
         decimal = None if piece is None else piece.decimal or format.decimal
         numbers = None if piece is None else piece.row_numbers
         column = Column(file.name, name, 1, format, decimal, row_numbers=numbers)
@@ -77,10 +77,12 @@ def preview(
             columns.append(_previewed(column, values, declared.get(name), rows))
         else:
             columns.append(PreviewColumn(name, None, _plain(values[:rows]), "not in the schema"))
-    columns += [PreviewColumn(name, None, [], "the file has it twice") for name in twice if name]
-    lacking = set(declared).difference(declared_names.values(), twice, file.folders)
-    why = "the file does not have it"
-    columns += [PreviewColumn(name, None, [], why) for name in declared if name in lacking]
+    columns += [
+        PreviewColumn(name, None, [], "duplicate column in the file") for name in duplicates if name
+    ]
+    missing = set(declared).difference(declared_names.values(), duplicates, file.folders)
+    why = "not found in the file"
+    columns += [PreviewColumn(name, None, [], why) for name in declared if name in missing]
     remarks = [text.removeprefix(f"{file.name}: ") for text in piece.remarks] if piece else []
     return Preview(", ".join([*_form(file, reader), *remarks]), columns)
 
@@ -88,32 +90,34 @@ def preview(
 def _previewed(column: Column, values: Any, declared: DType | None, rows: int) -> PreviewColumn:
     try:
         dtype, why = (declared, "") if declared else suggested_type(column, values)
-        read = values if dtype is None else cast_column(column, values, dtype)
+        typed_values = values if dtype is None else cast_column(column, values, dtype)
     except BadColumn as error:
         why = error.what.removeprefix(str(column)).lstrip(",: ")
         return PreviewColumn(column.name, None, _plain(values[:rows]), why, error.hint)
-    rule = _rule(read) if dtype and not declared else ""
-    return PreviewColumn(column.name, dtype, _plain(read[:rows]), "" if dtype else why, rule=rule)
+    rule = _rule(typed_values) if dtype and not declared else ""
+    return PreviewColumn(
+        column.name, dtype, _plain(typed_values[:rows]), "" if dtype else why, rule=rule
+    )
 
 
 def _rule(values: Any) -> str:
-    """What holds for all values, and probably for later ones; "" if nothing stands out."""
+    """Suggests a validation rule that all sampled values satisfy, or "" if none applies."""
     if len(values) < _ENOUGH:
         return ""
     if pa.types.is_string(values.type):
-        known = sorted(text for text in values.unique().to_pylist() if text is not None)
-        is_few = 0 < len(known) <= _MOST_TEXTS
-        return f".is_in({json.dumps(known, ensure_ascii=False)})" if is_few else ""
+        categories = sorted(text for text in values.unique().to_pylist() if text is not None)
+        is_few = 0 < len(categories) <= _MOST_TEXTS
+        return f".is_in({json.dumps(categories, ensure_ascii=False)})" if is_few else ""
     if pa.types.is_integer(values.type) or pa.types.is_floating(values.type):
-        least = pc.min(values).as_py()
-        return " >= 0" if least is not None and least >= 0 else ""
+        minimum = pc.min(values).as_py()
+        return " >= 0" if minimum is not None and minimum >= 0 else ""
     return ""
 
 
 def _plain(values: Any) -> list[Any]:
     if isinstance(values, list):
         return values
-    with suppress(OverflowError):  # times that Python does not have
+    with suppress(OverflowError):  # times outside datetime's range
         return list(values.to_pylist())
     return list(values.cast(pa.string()).to_pylist())
 
@@ -126,7 +130,7 @@ def _form(file: DataFile, reader: Reader) -> Iterator[str]:
         yield f"separated by {_SEPARATORS.get(reader.layout.separator, reader.layout.separator)}"
         yield f"header in line {reader.layout.lines}"
         if reader.layout.decimal in (".", ","):
-            yield f"decimal sign {reader.layout.decimal}"
+            yield f"decimal separator {reader.layout.decimal}"
     if isinstance(reader, SheetRows):
         yield f"sheet {reader.sheet}"
         yield f"header in row {reader.layout.lines}"
@@ -153,7 +157,7 @@ def suggested_rules(columns: Sequence[PreviewColumn]) -> str:
 
 
 def python_type(dtype: DType) -> str:
-    """A logical type as Python source."""
+    """Formats a logical type as Python source."""
     if dtype.startswith("list<"):
         return f"list[{python_type(element_of(dtype))}]"
     return repr(dtype) if "<" in dtype else {"time": "datetime"}.get(dtype, dtype)

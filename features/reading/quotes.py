@@ -1,4 +1,4 @@
-"""Checks the quotes of delimited text. Parsers let a stray one swallow the rows that follow it."""
+"""Checks delimited text for stray quotes, which make parsers swallow the following rows."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _HINT = 'If the quote is part of the value, double it and quote the whole value:
 
 
 def check_quotes(file: DataFile, encoding: str, layout: Layout) -> tuple[str, ...]:
-    """Remarks on doubtful quotes. Raises BadInput for a quote that makes rows disappear."""
+    """Returns warnings about suspicious quotes. Raises BadInput if a quote swallows rows."""
     scanner = _Scanner(file.name, layout)
     with open_text(file, encoding) as stream:
         text = io.TextIOWrapper(io.BufferedReader(stream), _BYTES, newline="")
@@ -40,7 +40,7 @@ class _Value:
 
 
 class _Scanner:
-    """Follows the quotes of a text through blocks of whole lines."""
+    """Tracks quoting state across blocks of complete lines."""
 
     def __init__(self, name: str, layout: Layout) -> None:
         self._name, self._layout = name, layout
@@ -66,7 +66,7 @@ class _Scanner:
         self._counted = 0
 
     def finish(self) -> tuple[str, ...]:
-        """The remarks on the whole text. Raises BadInput if it ends inside quotes."""
+        """Returns the collected warnings. Raises BadInput if the text ends inside quotes."""
         if self._value:
             raise BadInput(
                 f"{self._name}, line {self._value.line}: a quote is never closed",
@@ -117,7 +117,7 @@ class _Scanner:
         self._doubts[what] = line, count + 1
 
     def _line_at(self, block: str, at: int) -> int:
-        """The number of the line at a position, which must not be before the previous one."""
+        """Returns the line number at an offset. Offsets must not decrease between calls."""
         text, self._counted = block[self._counted : at], at
         self._line += text.count("\n")
         if "\r" in text:

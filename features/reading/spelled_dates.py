@@ -1,4 +1,4 @@
-"""Rewrites dates such as 1 Jun 2026 or 01/06/26 in a form that the parser of times reads."""
+"""Normalizes dates such as 1 Jun 2026 or 01/06/26 for the time parser."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from tondo.features.reading.format import MONTHS
 
 PIVOT = 50
-"""Years of two digits are 20xx below this number, and 19xx from it on."""
+"""Two-digit years below this value are 20xx; all others are 19xx."""
 _MONTH_NAMES = (
     "january januar janvier enero gennaio januari janeiro jänner",
     "february februar février febrero febbraio februari fevereiro",
@@ -65,9 +65,10 @@ _CLOCK_CHANGES = tuple(
 
 
 def respelled(text: str, order: str | None) -> tuple[str, bool]:
-    """A time with its date in digits, and whether its century was assumed.
+    """Rewrites a date in numeric form. Also returns whether the century was assumed.
 
-    ``order`` is that of dates such as 01/02/25. Text that is not understood is returned as it is.
+    ``order`` is the field order for dates such as 01/02/25. Unrecognized text is returned
+    unchanged.
     """
     plain = _WEEKDAY.sub("", " ".join(text.lower().split()))
     plain = _EAST_ASIAN.sub(r"\1/\2/\3 ", plain).rstrip()
@@ -92,7 +93,7 @@ def respelled(text: str, order: str | None) -> tuple[str, bool]:
 
 
 def date_of_digits(number: int, order: str) -> str:
-    """A number such as 950324, 24031995 or 202511 as 1995-03-24; not always a valid date.
+    """Formats a number such as 950324, 24031995 or 202511 as YYYY-MM-DD, without validation.
 
     ``order`` is the order of its parts, or ``months``.
     """
@@ -114,7 +115,7 @@ def is_month(word: str) -> bool:
 
 
 def month_number(word: str) -> int | None:
-    """The number of the month that a word in lower case names or abbreviates, if it does."""
+    """Returns the month number for a lowercase name or abbreviation, or None."""
     return _MONTHS.get(word)
 
 
@@ -126,6 +127,6 @@ def _year(digits: str) -> str:
 
 def _clock(rest: str | None) -> str:
     text = rest or ""
-    for form, plain in _CLOCK_CHANGES:
-        text = form.sub(plain, text)
+    for pattern, replacement in _CLOCK_CHANGES:
+        text = pattern.sub(replacement, text)
     return text.rstrip().upper()

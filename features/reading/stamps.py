@@ -1,4 +1,4 @@
-"""Recognizes times written as digits only, such as 202503011230, among numbers since 1970."""
+"""Distinguishes compact times such as 202503011230 from Unix timestamps."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ _EXACT = 2**53
 
 @dataclass(frozen=True, slots=True)
 class _Form:
-    """A layout of digits.
+    """A compact time format, such as YYYYMMDDhhmm.
 
-    ``unit`` is the one in which such numbers are also times since 1970, if any. ``is_evident``
-    means that this is too unlikely to ask about. Years before ``first_year`` are not considered.
+    ``unit`` is the unit in which such numbers are also plausible Unix timestamps, if any.
+    ``is_evident`` means that this reading is too unlikely to need confirmation. Years before
+    ``first_year`` are not considered.
     """
 
     name: str
@@ -32,11 +33,11 @@ class _Form:
 
     def read(self, numbers: Integers) -> tuple[Integers, Mask]:
         """The local times in µs, and which of them are valid."""
-        digits, of_year = len(self.name), self.name.count("Y")
-        year, rest = np.divmod(numbers, 10 ** (digits - of_year))
-        if of_year == 2:
+        digits, year_digits = len(self.name), self.name.count("Y")
+        year, rest = np.divmod(numbers, 10 ** (digits - year_digits))
+        if year_digits == 2:
             year = year + np.where(year < PIVOT, 2000, 1900)
-        rest, micros = np.divmod(rest * 10 ** (16 - digits + of_year), 10**6)
+        rest, micros = np.divmod(rest * 10 ** (16 - digits + year_digits), 10**6)
         month, day, hour, minute, second = (rest // 100**n % 100 for n in range(4, -1, -1))
         start = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
         days = start.astype("datetime64[D]") + (day - 1)
@@ -60,14 +61,14 @@ _FORMS = (
 
 
 def are_stamps(numbers: pa.Array) -> pa.Array:
-    """Which numbers have the layout that most of them have; none if there is no such layout."""
+    """Marks the numbers that match the majority's compact time format, if there is one."""
     whole = _whole(numbers)
     forms = _likely_forms(whole)
     return pa.array(forms[0].read(whole)[1] if forms else np.zeros(len(whole), np.bool_))
 
 
 def local_times_of_stamps(column: Column, numbers: pa.Array) -> pa.Array | None:
-    """The local times that numbers spell out, or None if they do not.
+    """Parses compact times as local times. Returns None if the numbers are not compact times.
 
     Raises Unclear if the format does not say how to read them, and BadColumn for an invalid one.
     """
@@ -76,9 +77,12 @@ def local_times_of_stamps(column: Column, numbers: pa.Array) -> pa.Array | None:
         return None
     form, is_null = forms[0], numbers.is_null().to_numpy(zero_copy_only=False)
     micros, is_valid = form.read(whole)
-    as_unit = f" If they count from 1970, use --times {form.unit}." if form.unit else ""
+    unit_hint = f" If they are Unix timestamps, use --times {form.unit}." if form.unit else ""
     if len(bad := np.flatnonzero(~is_valid & ~is_null)):
-        why, hint = f"is not a time like the others ({form.name})", f"Correct it.{as_unit}"
+        why, hint = (
+            f"does not match the format of the other times ({form.name})",
+            f"Correct it.{unit_hint}",
+        )
         raise column.bad_value(int(bad[0]), numbers[bad[0]].as_py(), why, hint)
     row = int(np.argmax(is_valid))
     if pa.types.is_floating(numbers.type) and whole[row] > _EXACT:
@@ -87,15 +91,15 @@ def local_times_of_stamps(column: Column, numbers: pa.Array) -> pa.Array | None:
     if len(forms) > 1:
         why = f"{whole[row]} can be read as {form.name} or as {forms[1].name}"
         raise column.unclear(
-            row, why, f"If they are dates, write them like 2025-03-01T12:30.{as_unit}"
+            row, why, f"If they are dates, write them like 2025-03-01T12:30.{unit_hint}"
         )
     is_decided = form.is_evident or column.format.dates == "year-first"
     if not is_decided or column.format.zone is None:
         options = [] if is_decided else ["--dates year-first"]
         options += [] if column.format.zone else ["their zone, such as --times UTC"]
-        doubt = "but may count from 1970" if form.unit else "without a time zone"
-        hint = f"To read them as {form.name}, add {' and '.join(options)}.{as_unit}"
-        raise column.unclear(row, f"{whole[row]} looks like {form.name}, {doubt}", hint)
+        caveat = "but may be a Unix timestamp" if form.unit else "without a time zone"
+        hint = f"To read them as {form.name}, add {' and '.join(options)}.{unit_hint}"
+        raise column.unclear(row, f"{whole[row]} looks like {form.name}, {caveat}", hint)
     return pa.array(micros, pa.timestamp("us"), mask=is_null)
 
 
@@ -108,17 +112,17 @@ def _whole(numbers: pa.Array) -> Integers:
 
 
 def _likely_forms(numbers: Integers) -> list[_Form]:
-    """The layouts that fit most numbers. One mistake must not turn the others into other times."""
+    """Returns the formats that fit most numbers, so that one typo cannot change the result."""
     sample = numbers[numbers != 0]
     sample = np.unique(sample[:: len(sample) // 1_000 + 1])
     if not len(sample):
         return []
     digits = len(str(sample[len(sample) // 2]))
     counts = {form: form.read(sample)[1].sum() for form in _FORMS if len(form.name) == digits}
-    most = max(counts.values(), default=0)
-    if most <= len(sample) / 2:
+    best_count = max(counts.values(), default=0)
+    if best_count <= len(sample) / 2:
         return []
-    forms = [form for form, count in counts.items() if count == most]
+    forms = [form for form, count in counts.items() if count == best_count]
     if len(forms) > 1:  # rows outside of the sample may decide
         forms = [form for form in forms if form.read(numbers[numbers != 0])[1].all()] or forms
     return forms

@@ -18,13 +18,13 @@ LABELS = [
 ]
 _FEWEST_ROWS, _MANY_ROWS = 2, 200
 _FEWEST_TERMS = 1.5
-"""The rows that a subtotal must stand for on average."""
+"""The minimum average number of rows per subtotal."""
 
 
 def subtotal_rows(
     texts: Iterable[pa.Array], numbers: Callable[[], Iterable[npt.NDArray[np.float64]]]
 ) -> dict[int, str]:
-    """The labels, by index, of rows that together have the sum of all others, in any order.
+    """Finds labeled rows whose sum equals the sum of all other rows. Returns labels by index.
 
     ``numbers`` returns the numeric columns, and is only called if one of ``texts`` has labels.
     """

@@ -1,4 +1,4 @@
-"""Reads files of any supported format, with the columns of a schema or with all of theirs."""
+"""Reads files in any supported format, either with a declared schema or with all columns."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _READERS: Mapping[str, Any] = {
 
 
 def open_file(file: DataFile, format: Format, columns: Mapping[str, DType]) -> Reader:
-    """Opens a file. The ``columns`` to read help to detect the header and the decimal sign.
+    """Opens a file, using ``columns`` to help detect the header and the decimal separator.
 
     Raises BadInput if the content does not match the suffix.
     """
@@ -47,7 +47,7 @@ def open_file(file: DataFile, format: Format, columns: Mapping[str, DType]) -> R
 def pieces_of(
     reader: Reader, names: Sequence[str], groups: Sequence[int] | None = None
 ) -> Iterator[Piece]:
-    """The rows of an open file with these columns. Raises BadInput if it is damaged."""
+    """Yields the named columns of an open file in batches. Raises BadInput if it is corrupt."""
     with undamaged(reader.file):
         for piece in reader.pieces(names, groups):
             remarks = () if isinstance(reader, LaidOut) else totals_remarks(reader.file.name, piece)
@@ -73,12 +73,12 @@ class TypedRows:
     def of(cls, file: DataFile, schema: Mapping[str, DType], format: Format) -> TypedRows:
         """Opens the file, and finds the schema's columns in it and in its folders."""
         reader = open_file(file, format, schema)
-        names = [name for name in schema if not name.startswith("__")]  # others are the platform's
+        names = [name for name in schema if not name.startswith("__")]  # skip internal columns
         return cls(file, reader, schema, format, matched(file.name, names, reader.names))
 
     @property
     def columns(self) -> Collection[str]:
-        """The columns of the schema that the file or its folders have, or need not have."""
+        """The schema columns that are in the file, are in its partition path, or are optional."""
         others = (*self.file.folders, *(self.format.optional or ()))
         return {*self.names, *(name for name in others if name in self.schema)}
 
@@ -89,7 +89,7 @@ class TypedRows:
         return [name for name in self.reader.names if not (name in used or is_index(name))]
 
     def tables(self, groups: Sequence[int] | None = None) -> Iterator[pa.Table]:
-        """The rows in pieces. Raises BadColumn for a value that cannot be converted."""
+        """Yields the rows in batches. Raises BadColumn for a value that cannot be converted."""
         names = dict(self.names)
         if self.file.kind == "json":  # a field may first appear after the rows that gave the names
             absent = (n for n in self.schema if n not in names and n not in self.file.folders)
@@ -106,13 +106,15 @@ def typed(
     names: Mapping[str, str],
     remarks: Remarks,
 ) -> pa.Table:
-    """Converts some rows to the types of a schema; missing columns are null."""
-    place, folders = (file, {}) if isinstance(file, str) else (file.name, file.folders)
+    """Casts a batch of rows to a schema's types. Missing columns are null."""
+    file_name, folders = (file, {}) if isinstance(file, str) else (file.name, file.folders)
     remarks.sentences += piece.remarks
     arrays = {}
     for name, dtype in schema.items():
-        sign = piece.decimal or format.decimal
-        column = Column(place, name, piece.first_row, format, sign, remarks, piece.row_numbers)
+        decimal = piece.decimal or format.decimal
+        column = Column(
+            file_name, name, piece.first_row, format, decimal, remarks, piece.row_numbers
+        )
         if name in names:
             arrays[name] = cast_column(column, piece.columns[names[name]], dtype)
             _compare_with_folder(column, arrays[name], folders.get(name), dtype)
@@ -145,7 +147,7 @@ def _repeated(column: Column, text: str | None, dtype: DType, rows: int) -> pa.A
 
 @dataclass(frozen=True, slots=True)
 class WholeFiles:
-    """Files with all their columns, which form one table with those of ``schema``.
+    """Several files read as one table with all their columns, unified in ``schema``.
 
     ``needed`` has the declared types of some of these columns; others keep their own. The types of
     text columns are inferred from all rows, so text files are read twice. This keeps memory use
@@ -181,12 +183,12 @@ class WholeFiles:
             schema = pa.unify_schemas([*schemas, pa.schema(folders)], promote_options="permissive")
         except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
             raise BadInput(
-                f"the files do not fit together: {error}", "Load them separately."
+                f"the files have incompatible schemas: {error}", "Load them separately."
             ) from None
         return cls(readers, needed, format, schema, Remarks() if remarks is None else remarks)
 
     def tables(self) -> Iterator[pa.Table]:
-        """The rows of all files in order, in pieces."""
+        """Yields the rows of all files in order, in batches."""
         for reader in self.files:
             names = _names(reader, self.needed)
             for piece in pieces_of(reader, list(names.values())):
@@ -197,13 +199,13 @@ class WholeFiles:
     def _column(
         self, file: DataFile, piece: Piece, names: Mapping[str, str], field: pa.Field
     ) -> pa.Array:
-        sign = piece.decimal or self.format.decimal
+        decimal = piece.decimal or self.format.decimal
         column = Column(
             file.name,
             field.name,
             piece.first_row,
             self.format,
-            sign,
+            decimal,
             self.remarks,
             piece.row_numbers,
         )
@@ -225,21 +227,21 @@ def _names(reader: Reader, needed: Mapping[str, DType]) -> dict[str, str]:
     Raises BadInput if two columns have the same name.
     """
     names = [name for name in reader.top if name]
-    for twice in doubled(names):
-        raise BadInput(f"{reader.file.name} has two columns {twice!r}", "Rename one of them.")
+    for duplicate in doubled(names):
+        raise BadInput(f"{reader.file.name} has two columns {duplicate!r}", "Rename one of them.")
     parts = [name for name in needed if name in reader.names and name not in names]
     in_file = matched(reader.file.name, needed, [*names, *parts])
-    renamed = {there: name for name, there in in_file.items()}
+    renamed = {header: name for name, header in in_file.items()}
     return {renamed.get(name, name): name for name in [*names, *parts]}
 
 
 def _schema(reader: Reader, needed: Mapping[str, DType], format: Format) -> pa.Schema:
-    """The types of a file's columns: declared, its own, or inferred."""
+    """Returns a file's schema from its declared, native or inferred column types."""
     names = _names(reader, needed)
     if (schema := reader.schema) is not None:
-        types = {name: schema.field(there).type for name, there in names.items()}
+        types = {name: schema.field(header).type for name, header in names.items()}
         return pa.schema([(name, _declared(types[name], needed.get(name))) for name in names])
-    others = {name: there for name, there in names.items() if name not in needed}
+    others = {name: header for name, header in names.items() if name not in needed}
     if reader.file.kind == "json":
         types = _of_json(reader, others)
     else:
@@ -248,9 +250,9 @@ def _schema(reader: Reader, needed: Mapping[str, DType], format: Format) -> pa.S
 
 
 def _declared(kind: pa.DataType, dtype: DType | None) -> pa.DataType:
-    """The type for a needed column: its own if that is a type of the feature language.
+    """Chooses a required column's type, keeping the file's type if features support it.
 
-    A join then refuses keys of another type. Only times are converted from numbers and text.
+    A join then rejects keys of another type. Only times are converted from numbers and text.
     """
     if dtype is None or pa.types.is_null(kind):
         return kind
@@ -264,19 +266,19 @@ def _declared(kind: pa.DataType, dtype: DType | None) -> pa.DataType:
 def _of_text(reader: Reader, names: Mapping[str, str], format: Format) -> dict[str, pa.DataType]:
     inferences = {name: Inference() for name in names}
     for piece in pieces_of(reader, list(names.values())) if names else ():
-        for name, there in names.items():
-            sign = piece.decimal or format.decimal
-            column = Column(reader.file.name, name, piece.first_row, format, sign)
-            inferences[name].see(column, piece.columns[there])
+        for name, header in names.items():
+            decimal = piece.decimal or format.decimal
+            column = Column(reader.file.name, name, piece.first_row, format, decimal)
+            inferences[name].see(column, piece.columns[header])
     return {name: inference.type for name, inference in inferences.items()}
 
 
 def _of_json(reader: Reader, names: Mapping[str, str]) -> dict[str, pa.DataType]:
     types = {name: pa.null() for name in names}
     for piece in pieces_of(reader, list(names.values())):
-        for name, there in names.items():
+        for name, header in names.items():
             try:
-                kind = pa.array(piece.columns[there]).type
+                kind = pa.array(piece.columns[header]).type
                 both = [pa.schema([(name, types[name])]), pa.schema([(name, kind)])]
                 types[name] = pa.unify_schemas(both, promote_options="permissive").field(0).type
             except OverflowError:

@@ -1,4 +1,4 @@
-"""Refuses Parquet files whose rows a Delta, Iceberg or Hudi table has overwritten or deleted.
+"""Rejects Parquet files whose rows a Delta, Iceberg or Hudi table has overwritten or deleted.
 
 These formats leave old files in place, and only their metadata says which files are current.
 """
@@ -68,7 +68,7 @@ def _names_in(storage: FileSystem, folder: PurePosixPath) -> list[str]:
 def _has_old_delta_files(
     storage: FileSystem, root: PurePosixPath, log: Sequence[str], files: Sequence[PurePosixPath]
 ) -> bool:
-    """Replays the log, since the ``deltalake`` package is optional.
+    """Checks for outdated files by replaying the log, since ``deltalake`` is optional.
 
     A file whose commit has expired from the log cannot be confirmed, and counts as old.
     """
@@ -100,7 +100,7 @@ def _newest_iceberg_metadata(names: Iterable[str]) -> str | None:
 
 
 def _current_iceberg_files(metadata: str) -> set[str]:
-    """The names of the data files of which the table has all rows."""
+    """Returns the names of the current data files that have no deleted rows."""
     from pyiceberg.table import StaticTable
 
     try:

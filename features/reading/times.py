@@ -1,6 +1,6 @@
 """Converts text, numbers, dates and local times to UTC µs.
 
-Ambiguous times are refused: the time zone and the order of day and month are never guessed.
+Ambiguous times are rejected: the time zone and the order of day and month are never guessed.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ Parts = dict[str, pa.Array]
 UTC = SCALARS["time"]
 LOCAL = pa.timestamp("us")
 _ZONE_HINT = (
-    "Name their zone with --times UTC or --times Europe/Berlin, or with times= in the source."
+    "Set the time zone with --times UTC or --times Europe/Berlin, or with times= in the source."
 )
-_ORDER_HINT = "Say which comes first with --dates day-first or --dates month-first."
-_CALENDAR_HINT = "Leave it empty if it is not known. --times names the unit of numbers."
-_SHORT_HINT = "Say which comes first with --dates day-first, month-first or year-first."
+_ORDER_HINT = "Specify the date order with --dates day-first or --dates month-first."
+_CALENDAR_HINT = "Leave unknown times empty. For Unix timestamps, set the unit with --times."
+_SHORT_HINT = "Specify the date order with --dates day-first, month-first or year-first."
 _UNIT_HINT = (
-    "Name their unit with --times s, ms, us or ns. For a spreadsheet's day numbers, use --dates "
+    "Set the unit with --times s, ms, us or ns. For a spreadsheet's day numbers, use --dates "
     "serial."
 )
 
@@ -54,14 +54,14 @@ _FIRST, _LAST = -62_135_596_800_000_000, 253_402_300_799_999_999
 """The first and the last microsecond of the years 1 to 9999, since 1970."""
 _MOST_MICROS = (1 << 63) - 1
 _BASIC = r"^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)", r"\1-\2-\3T\4:\5:\6"
-"""ISO 8601 without its separators, and with them."""
+"""A pattern and replacement that convert ISO 8601 basic format to extended format."""
 _WRITTEN_OUT = (
     (r"^(\d{4})(\d\d)(\d\d)$", r"\1-\2-\3"),
     (r"^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)$", r"\1-\2-\3T\4:\5:\6"),
 )
-"""Days and seconds that databases write as numbers. None of them could be a time since 1970."""
+"""Patterns for YYYYMMDD and YYYYMMDDhhmmss, which cannot be mistaken for Unix timestamps."""
 _EARLIEST, _LATEST = 100_000_000, 4_200_000_000
-"""The range of times, in seconds since 1970, in which the unit of numbers is recognized."""
+"""The range, in Unix seconds, within which a timestamp's unit can be inferred."""
 
 
 def times_of_text(column: Column, texts: pa.Array) -> pa.Array:
@@ -79,23 +79,25 @@ def times_of_text(column: Column, texts: pa.Array) -> pa.Array:
 
 
 def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
-    """Converts numbers since 1970. Their unit is set in the format, or recognized by their size."""
+    """Converts Unix timestamps. The unit comes from the format or is inferred from magnitude."""
     present = numbers.drop_null().to_numpy(zero_copy_only=False)
     if column.format.dates == SERIAL and len(present) and np.median(present) < _LAST_SERIAL:
         return _of_serials(column, numbers)
     if not column.format.unit and (local := local_times_of_stamps(column, numbers)) is not None:
         return times_of_local(column, local)
     unit = column.format.unit or _unit_of(present)
-    if unit is None and (written := _written_out(numbers)) is not None:
+    if unit is None and (compact := _written_out(numbers)) is not None:
         if column.format.zone is None:
-            bad = pc.index(written.is_valid(), True).as_py()
+            bad = pc.index(compact.is_valid(), True).as_py()
             raise column.unclear(bad, f"{numbers[bad].as_py()} has no time zone", _ZONE_HINT)
-        return times_of_local(column, written)
+        return times_of_local(column, compact)
     if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_short(present):
         return _of_digits(column, numbers, column.format.dates)
     if unit is None:
-        first = _unit_of(present[:1])
-        other = next(n for n in present if first is None or _unit_of(np.array([n])) != first)
+        first_unit = _unit_of(present[:1])
+        other = next(
+            n for n in present if first_unit is None or _unit_of(np.array([n])) != first_unit
+        )
         bad = pc.index(numbers, pa.scalar(other, numbers.type)).as_py()
         number = numbers[bad].as_py()
         raise column.unclear(bad, f"{number} is not time, or its unit is unclear", _UNIT_HINT)
@@ -103,7 +105,7 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     limit = float(_MOST_MICROS // (factor or 1))
     is_long = pc.greater(pc.abs(numbers.cast(pa.float64(), safe=False)), limit)
     if (bad := pc.index(is_long, True).as_py()) >= 0:
-        hint = "Name another unit with --times."
+        hint = "Set a different unit with --times."
         raise column.bad_value(bad, numbers[bad].as_py(), f"is not time in {unit}", hint)
     filled = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
     if filled.dtype.kind == "f":
@@ -118,7 +120,7 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
 
 
 def _are_short(numbers: npt.NDArray[Any]) -> bool:
-    """Whether all numbers are whole, and too small to count from 1970."""
+    """Checks whether all numbers are integers too small to be Unix timestamps."""
     return bool(((numbers >= 0) & (numbers < _EARLIEST) & (numbers % 1 == 0)).all())
 
 
@@ -132,7 +134,7 @@ def _of_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
         hint = f"Check --dates {order}, or write times like 2025-01-31."
         raise column.bad_value(bad, numbers[bad].as_py(), "is not a date", hint)
     if order != MONTHS:
-        what = f"years of two digits, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
+        what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
         column.remarks.add(f"column {column.name!r} has {what}", pc.less(numbers, 10**6).true_count)
     return times_of_local(column, local)
 
@@ -141,7 +143,7 @@ def _of_serials(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts a spreadsheet's day numbers to the nearest second, as their digits are limited."""
     fits = pc.and_(pc.greater_equal(numbers, _FIRST_SERIAL), pc.less(numbers, _LAST_SERIAL))
     if (bad := pc.index(fits, False).as_py()) >= 0:
-        why = "is not the number of a day"
+        why = "is not a valid spreadsheet serial date"
         raise column.bad_value(bad, numbers[bad].as_py(), why, "Leave it empty if it is not known.")
     days = pc.subtract(numbers.cast(pa.float64()), _SERIAL_OF_1970)
     seconds = pc.round(pc.multiply(days, 86_400)).cast(pa.int64())
@@ -149,10 +151,10 @@ def _of_serials(column: Column, numbers: pa.Array) -> pa.Array:
 
 
 def within_calendar(column: Column, times: pa.Array) -> pa.Array:
-    """The times, which must be in the years 1 to 9999. Raises BadColumn for the first other one.
+    """Clamps times to the years 1 to 9999. Raises BadColumn if one is a day or more outside.
 
-    "For ever" and "never" are often the last and the first moment of these years. In a local time
-    they can be some hours beyond, and become that moment.
+    The ends of this range are common sentinels for "forever" and "never". Converting them from
+    local time can push them a few hours out of range.
     """
     if not is_beyond(times):
         return times
@@ -161,14 +163,14 @@ def within_calendar(column: Column, times: pa.Array) -> pa.Array:
     if (bad := pc.index(fits, False).as_py()) >= 0:
         raise column.refused_row(bad, "the time is not in the years 1 to 9999", _CALENDAR_HINT)
     moved = pc.or_(pc.less(numbers, _FIRST), pc.greater(numbers, _LAST))
-    what = "times beyond the years 1 to 9999; the nearest possible one was taken"
+    what = "times beyond the years 1 to 9999; the nearest valid time was used"
     column.remarks.add(f"column {column.name!r} has {what}", pc.sum(moved).as_py())
     nearest = pc.if_else(pc.less(numbers, _FIRST), _FIRST, numbers)
     return pc.if_else(pc.greater(numbers, _LAST), _LAST, nearest).cast(UTC)
 
 
 def is_beyond(times: pa.Array) -> bool:
-    """Whether any time is outside of the years 1 to 9999, which Python and Iceberg have."""
+    """Checks whether any time is outside the years 1 to 9999 that Python and Iceberg support."""
     ends = pc.min_max(times.cast(pa.int64())).as_py()
     return ends["min"] is not None and (ends["min"] < _FIRST or ends["max"] > _LAST)
 
@@ -190,14 +192,14 @@ def times_of_local(
         return naive.cast(UTC)
     times = pc.assume_timezone(naive, zone, ambiguous="earliest", nonexistent="latest")
     later = pc.assume_timezone(naive, zone, ambiguous="latest", nonexistent="latest")
-    doubled = pc.sum(pc.not_equal(times, later)).as_py() or 0
+    ambiguous = pc.sum(pc.not_equal(times, later)).as_py() or 0
     skipped = pc.sum(pc.not_equal(pc.local_timestamp(times), naive)).as_py() or 0
     for why, moment, rows in (
-        ("occurred twice, because clocks went back", "earlier", doubled),
+        ("occurred twice, because clocks went back", "earlier", ambiguous),
         ("never occurred, because clocks went forward", "next", skipped),
     ):
-        about = f"column {column.name!r} has local times that {why}"
-        column.remarks.add(f"{about}; the {moment} moment was taken", rows)
+        prefix = f"column {column.name!r} has local times that {why}"
+        column.remarks.add(f"{prefix}; the {moment} time was used", rows)
     is_far = pc.fill_null(pc.greater_equal(naive, _FAR), False)
     if pc.any(is_far).as_py():
         far = _of_far_future(naive.filter(is_far), zone, is_far)
@@ -205,7 +207,7 @@ def times_of_local(
     return times.cast(UTC)
 
 
-def _of_far_future(naive: pa.Array, zone: str, places: pa.Array) -> pa.Array:
+def _of_far_future(naive: pa.Array, zone: str, mask: pa.Array) -> pa.Array:
     """Converts local times after 2037, for which Arrow ignores daylight saving time."""
     times = naive.dictionary_encode()
     clock = ZoneInfo(zone)
@@ -213,11 +215,11 @@ def _of_far_future(naive: pa.Array, zone: str, places: pa.Array) -> pa.Array:
         [clock.utcoffset(time) for time in times.dictionary.to_pylist()], pa.duration("us")
     )
     moments = pc.subtract(times.dictionary, offsets).take(times.indices).cast(UTC)
-    return pc.replace_with_mask(pa.nulls(len(places), UTC), places, moments)
+    return pc.replace_with_mask(pa.nulls(len(mask), UTC), mask, moments)
 
 
 def _written_out(numbers: pa.Array) -> pa.Array | None:
-    """Local times from numbers such as 20250301 or 20250301101500, if all of them are such."""
+    """Parses numbers such as 20250301 or 20250301101500. Returns None unless all match."""
     if (whole := strict_cast(numbers, pa.int64())) is None:
         return None
     texts = pc.cast(whole, pa.string())
@@ -239,7 +241,7 @@ def _unit_of(numbers: npt.NDArray[Any]) -> str | None:
 
 
 def _of_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
-    """Times of ``plain``, which are the ``texts`` without what makes no difference."""
+    """Parses the normalized strings in ``plain``. The original ``texts`` are used in errors."""
     parts = _parts(plain, column.format.dates)
     if parts["year"].null_count > plain.null_count:
         plain = _respelled(column, plain, parts["year"].is_null())
@@ -256,7 +258,7 @@ def _of_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
 
 
 def _respelled(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa.Array:
-    """Rewrites the values in other spellings, such as 1 Jun 2026."""
+    """Normalizes the dates that failed to parse, such as 1 Jun 2026."""
     spellings: dict[str, str | None] = {}
     assumed = 0
     counts = texts.filter(is_unread).drop_null().value_counts()
@@ -264,8 +266,8 @@ def _respelled(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa.Array
         spellings[text], is_short = respelled(text, column.format.dates)
         assumed += count * is_short
         if spellings[text] == text:
-            break  # the column is refused for this value, however many follow
-    what = f"years of two digits, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
+            break  # this value fails the column, so the rest don't matter
+    what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
     column.remarks.add(f"column {column.name!r} has {what}", assumed)
     return replaced(texts, spellings)
 
@@ -276,29 +278,29 @@ def _parts(texts: pa.Array, dates: str | None) -> Parts:
     by_name = {field.name: pc.struct_field(parts, field.name) for field in parts.type}
     if dates is None or dates not in _FORMS:
         return by_name
-    turned = pc.extract_regex(texts, _FORMS[dates])
-    return {n: pc.coalesce(part, pc.struct_field(turned, n)) for n, part in by_name.items()}
+    year_last = pc.extract_regex(texts, _FORMS[dates])
+    return {n: pc.coalesce(part, pc.struct_field(year_last, n)) for n, part in by_name.items()}
 
 
 def _local(column: Column, texts: pa.Array, plain: pa.Array, parts: Parts) -> pa.Array:
     """Builds local times from their parts."""
 
-    def joined(between: str, *texts: pa.Array) -> pa.Array:
-        return pc.binary_join_element_wise(*(pc.utf8_lpad(t, 2, "0") for t in texts), between)
+    def join_padded(separator: str, *texts: pa.Array) -> pa.Array:
+        return pc.binary_join_element_wise(*(pc.utf8_lpad(t, 2, "0") for t in texts), separator)
 
     micros = pc.utf8_slice_codeunits(pc.utf8_rpad(parts["part"], 6, "0"), 0, 6)
-    day = joined("-", parts["year"], parts["month"], parts["day"])
-    clock = joined(":", _hours(parts), parts["minute"], parts["second"])
-    written = joined("T", day, joined(".", clock, micros))
-    bad = pc.index(pc.and_(written.is_null(), plain.is_valid()), True).as_py()
+    day = join_padded("-", parts["year"], parts["month"], parts["day"])
+    clock = join_padded(":", _hours(parts), parts["minute"], parts["second"])
+    iso_strings = join_padded("T", day, join_padded(".", clock, micros))
+    bad = pc.index(pc.and_(iso_strings.is_null(), plain.is_valid()), True).as_py()
     if bad < 0:
         try:
-            return pc.cast(written, LOCAL)
+            return pc.cast(iso_strings, LOCAL)
         except pa.ArrowInvalid:
-            bad = column.first_bad(written, lambda some: pc.cast(some, LOCAL))
+            bad = column.first_bad(iso_strings, lambda some: pc.cast(some, LOCAL))
     text = texts[bad].as_py()
-    if column.format.dates is None and (turned := _TURNED.fullmatch(plain[bad].as_py())):
-        if len(turned["year"]) == 2:
+    if column.format.dates is None and (match := _TURNED.fullmatch(plain[bad].as_py())):
+        if len(match["year"]) == 2:
             raise column.unclear(bad, f"{text!r} can be read in several ways", _SHORT_HINT)
         raise column.unclear(bad, f"{text!r} can be read in two ways", _ORDER_HINT)
     raise column.bad_value(bad, text, "is not time", HINTS["time"])
@@ -310,10 +312,10 @@ def _hours(parts: Parts) -> pa.Array:
     if not pc.any(pc.not_equal(half, "")).as_py():
         return parts["hour"]
     hours = pc.cast(pc.utf8_lpad(parts["hour"], 2, "0"), pa.int64())
-    turned = pc.add(
+    hours_24 = pc.add(
         pc.if_else(pc.equal(hours, 12), 0, hours), pc.if_else(pc.equal(half, "p"), 12, 0)
     )
-    return pc.if_else(pc.equal(half, ""), parts["hour"], pc.cast(turned, pa.string()))
+    return pc.if_else(pc.equal(half, ""), parts["hour"], pc.cast(hours_24, pa.string()))
 
 
 def _shifted(local: pa.Array, zones: pa.Array) -> pa.Array:

@@ -1,4 +1,4 @@
-"""Points out totals in Parquet, Arrow and JSON, as pandas' margins and SQL's ROLLUP add them.
+"""Warns about total rows in Parquet, Arrow and JSON, such as pandas margins or SQL ROLLUP.
 
 Programs write these files, so every row is loaded. Only the columns that are read are looked at.
 """
@@ -21,13 +21,13 @@ from tondo.features.reading.subtotals import LABELS, subtotal_rows
 
 _NUMBERS = ("int", "float", "decimal")
 _MOST_CANDIDATES = 8
-"""If more rows than this lack the most values, gaps are normal in the file."""
+"""If more rows than this tie for the most missing values, gaps are considered normal."""
 _FEWEST_TERMS = 3
-"""A number may equal the sum of fewer others by chance."""
+"""The minimum number of terms in a total. Fewer could match by chance."""
 
 
 def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
-    """A remark if rows of a piece look like totals of the others."""
+    """Returns a warning if some rows in a batch look like totals."""
     if piece.rows <= _FEWEST_TERMS or len(piece.columns) < 2:
         return ()
     columns = [_array(values) for values in piece.columns.values()]
@@ -44,7 +44,7 @@ def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
 
 
 def _array(values: Any) -> pa.Array:
-    """An Arrow array or JSON values as an array in which all text has the type string."""
+    """Converts Arrow or JSON values to an array, using the plain string type for all text."""
     if isinstance(values, list):
         try:
             values = pa.array(values)
@@ -58,7 +58,7 @@ def _array(values: Any) -> pa.Array:
 
 
 def _sum_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
-    """The row with the sum of the others, and then its subtotals. It lacks the most keys."""
+    """Returns the grand total row, which has the most missing keys, then its subtotal rows."""
     gaps = [gap for gap in map(_gaps, columns) if gap.any()]
     if not gaps:
         return []

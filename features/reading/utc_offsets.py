@@ -17,7 +17,7 @@ _HINT = "If it is a range, keep only its start or its end, as in 2025-07-01 17:0
 
 
 def check_utc_offsets(column: Column, texts: pa.Array) -> None:
-    """Raises BadColumn for an offset that no time zone has, and remarks on doubtful ones."""
+    """Raises BadColumn for an impossible UTC offset, and warns about suspicious offsets."""
     if not _ends_with(texts, f"{_IMPOSSIBLE}|{_RANGE}|{_DATE_AND_NUMBER}").true_count:
         return
     if (bad := pc.index(_ends_with(texts, _IMPOSSIBLE), True).as_py()) >= 0:

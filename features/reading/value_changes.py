@@ -11,18 +11,18 @@ import pyarrow.compute as pc
 _FEWEST_ROWS, _MOST_ROWS = 30, 50_000
 _LEAST_CHANGE = 0.2
 _ABRUPT = 3
-"""How many times larger than chance, and than the usual drift, a change must be."""
+"""The factor by which a change must exceed both noise and the usual drift."""
 
 
 class Change(NamedTuple):
-    """The share of the rows that a change affects, and a phrase that describes it."""
+    """The fraction of rows that a change affects, and a phrase that describes the change."""
 
     size: float
     text: str
 
 
 def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> Change | None:
-    """How two runs of values differ, if they do so much more than the halves of either."""
+    """Describes the change between two samples, if it far exceeds the drift within each."""
     if min(len(before), len(after)) < _FEWEST_ROWS:
         return None
     before, after = before[-_MOST_ROWS:], after[:_MOST_ROWS]

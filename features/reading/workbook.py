@@ -30,7 +30,7 @@ _SAMPLE_ROWS = 1_000
 
 @dataclass(frozen=True, slots=True)
 class SheetRows(LaidOut):
-    """A sheet of a workbook. ``masks`` are those of cells in columns that hold no quantities."""
+    """A workbook sheet. ``masks`` holds the number formats of cells in string columns."""
 
     sheet: str = field(kw_only=True)
     masks: Masks = field(kw_only=True)
@@ -38,12 +38,12 @@ class SheetRows(LaidOut):
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> SheetRows:
         """Finds the sheet and its header. Raises BadInput if it is unclear which sheet to read."""
-        sheet, sign = _sheet(file, format.sheet), format.decimal or "."
+        sheet, decimal = _sheet(file, format.sheet), format.decimal or "."
         text = io.StringIO(newline="")
-        for row in itertools.islice(_texts(file, sheet, sign, {}), _SAMPLE_ROWS):
+        for row in itertools.islice(_texts(file, sheet, decimal, {}), _SAMPLE_ROWS):
             # One line for each row, so that the number of the header's line is that of its row.
             csv.writer(text).writerow(" ".join(cell.splitlines()) for cell in row)
-        layout = layout_of(text.getvalue(), columns, sign)
+        layout = layout_of(text.getvalue(), columns, decimal)
         types = {plain(name): dtype for name, dtype in columns.items()}
         texts = {i for i, name in enumerate(layout.names) if types.get(plain(name), "str") == "str"}
         masks = {
@@ -54,22 +54,22 @@ class SheetRows(LaidOut):
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """Reads all rows at once: a sheet has at most a million."""
-        every = _texts(self.file, self.sheet, self.layout.decimal or ".", self.masks)
-        rows = list(itertools.islice(every, self.layout.lines, None))
-        places = range(len(self.names))
+        all_rows = _texts(self.file, self.sheet, self.layout.decimal or ".", self.masks)
+        rows = list(itertools.islice(all_rows, self.layout.lines, None))
+        indices = range(len(self.names))
         columns = [
             pa.array([row[p] or None if p < len(row) else None for row in rows], pa.string())
-            for p in places
+            for p in indices
         ]
         piece = self.piece(names, columns)
-        read = {self.names.index(name) for name in names}
-        remarks = [*self._check_lost_cells(read), *self._merged_cell_remarks(read)]
-        for place in sorted(read):
-            remarks += swapped_date_remarks(self.file.name, self.names[place], columns[place])
+        read_indices = {self.names.index(name) for name in names}
+        remarks = [*self._check_lost_cells(read_indices), *self._merged_cell_remarks(read_indices)]
+        for index in sorted(read_indices):
+            remarks += swapped_date_remarks(self.file.name, self.names[index], columns[index])
         yield replace(piece, remarks=(*piece.remarks, *remarks))
 
     def _check_lost_cells(self, columns: Set[int]) -> list[str]:
-        """A remark on errors in these columns. Raises BadInput for a formula without a result."""
+        """Returns a warning about error cells. Raises BadInput for an uncalculated formula."""
         cells = lost_cells(self.file.path, self.sheet) if columns else []
         cells = [cell for cell in cells if cell.row >= self.layout.lines and cell.column in columns]
         for cell in cells:
@@ -85,7 +85,7 @@ class SheetRows(LaidOut):
         return [f"{self.file.name}: {count}, read as null: {cells[0].error} in {cells[0].name}"]
 
     def _merged_cell_remarks(self, columns: Set[int]) -> Iterator[str]:
-        """A remark for each of these columns in which a merged cell spans several rows."""
+        """Yields a warning for each given column with a merged cell that spans several rows."""
         with _opened(self.file) as book:
             ranges = book.get_sheet_by_name(self.sheet).merged_cell_ranges or ()
         merged = {
@@ -100,31 +100,31 @@ class SheetRows(LaidOut):
             )
 
 
-def _sheet(file: DataFile, named: str | None) -> str:
+def _sheet(file: DataFile, sheet_name: str | None) -> str:
     """The named sheet, or the only one with rows."""
     with _opened(file) as book:
         names: list[str] = list(book.sheet_names)
-        if named in names:
-            return str(named)
-        if named is not None:
-            hint = did_you_mean(named, names, "sheets")
-            raise BadInput(f"{file.name} has no sheet {named!r}", hint)
-        filled = [name for name in names if book.get_sheet_by_name(name).height]
-    if len(filled) != 1:
-        listed = ", ".join(filled) or "none"
+        if sheet_name in names:
+            return str(sheet_name)
+        if sheet_name is not None:
+            hint = did_you_mean(sheet_name, names, "sheets")
+            raise BadInput(f"{file.name} has no sheet {sheet_name!r}", hint)
+        non_empty = [name for name in names if book.get_sheet_by_name(name).height]
+    if len(non_empty) != 1:
+        listed = ", ".join(non_empty) or "none"
         raise BadInput(
-            f"{file.name} has {len(filled)} sheets with rows: {listed}",
-            f"Name one with --sheet {filled[0]!r}." if filled else "",
+            f"{file.name} has {len(non_empty)} sheets with rows: {listed}",
+            f"Choose one with --sheet {non_empty[0]!r}." if non_empty else "",
         )
-    return filled[0]
+    return non_empty[0]
 
 
-def _texts(file: DataFile, sheet: str, sign: str, masks: Masks) -> Iterator[list[str]]:
+def _texts(file: DataFile, sheet: str, decimal: str, masks: Masks) -> Iterator[list[str]]:
     """The rows of a sheet as text, padded to the width of the sheet."""
     with _opened(file) as book:
         rows = book.get_sheet_by_name(sheet).to_python(skip_empty_area=False)
         for number, row in enumerate(rows):
-            texts = [_text(value, sign) for value in row]
+            texts = [_text(value, decimal) for value in row]
             for column, mask in masks.get(number, {}).items():
                 if texts[column].isdigit():
                     texts[column] = shown(texts[column], mask)
@@ -140,10 +140,10 @@ def _opened(file: DataFile) -> Iterator[CalamineWorkbook]:
         raise BadInput(f"{file.name} is not a workbook: {error}", "Save it again.") from None
 
 
-def _text(value: Any, sign: str) -> str:
+def _text(value: Any, decimal: str) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, float):
         is_whole = value.is_integer() and abs(value) < 2**53
-        return str(int(value)) if is_whole else str(value).replace(".", sign)
+        return str(int(value)) if is_whole else str(value).replace(".", decimal)
     return value.isoformat() if isinstance(value, (datetime, date)) else str(value)

@@ -11,11 +11,11 @@ _DATE_CELL = r"^\d{4}-(?P<first>\d\d)-(?P<second>\d\d)(?:T|$)"
 _TEXT = r"^\s*(?P<first>\d\d?)[-./](?P<second>\d\d?)[-./](?:\d\d){1,2}(?:[\s,T]|$)"
 _MONTHS = 12
 _MOSTLY = 0.9
-"""Some cells may have been corrected or added by hand."""
+"""The fraction of cells that must fit the pattern, since some may be edited by hand."""
 
 
 def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]:
-    """A remark if the dates that fit both orders are date cells, and the others are text."""
+    """Yields a warning if only the ambiguous dates were converted to date cells."""
     is_text = pc.match_substring_regex(texts, _TEXT)
     if not is_text.true_count:
         return
@@ -36,6 +36,6 @@ def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]
 
 
 def _parts(texts: pa.Array, pattern: str) -> list[tuple[int, int]]:
-    """The day and month of each text that matches, in the order in which it has them."""
+    """Returns the day and month of each matching string, in their written order."""
     matches = pc.extract_regex(texts, pattern).drop_null().to_pylist()
     return [(int(match["first"]), int(match["second"])) for match in matches]

@@ -1,4 +1,4 @@
-"""Reads from the XML of Excel workbooks what calamine does not return: formats, and lost values."""
+"""Reads number formats, errors and uncalculated formulas, which calamine omits, from Excel XML."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ _DAMAGE = (BadZipFile, KeyError, ValueError, ElementTree.ParseError)
 """Errors from parts that Excel itself would repair, and that calamine may not need."""
 _FORMULA_OR_ERROR = re.compile(rb"""[<:]f[ >/]|t=["']e["']""")
 _TOKEN = re.compile(r'"[^"]*"|\\.|\[[^\]]*\]|[_*].|[-0/ ()+:]')
-"""Quoted text, an escaped character, a colour, a width, a digit or a character as it is."""
+"""A number format token: quoted text, an escape, a color, padding, a digit or a literal."""
 
 Mask = tuple[str, int]
-"""A text with a place for each digit, and their number."""
+"""A format template with one placeholder per digit, and the number of placeholders."""
 Masks = Mapping[int, Mapping[int, Mask]]
 
 
 def masks_of(path: Path, sheet: str) -> Masks:
-    """Finds numbers that are shown as codes: 42 as 00042, or as C-0042. By row and column from 0.
+    """Finds cells formatted as codes (42 as 00042 or C-0042), by zero-based row and column.
 
-    Calamine, which reads all else, does not return formats. Older kinds of workbooks have none.
+    Calamine does not expose number formats. Only .xlsx and .xlsm files are checked.
     """
     by_cell: dict[int, dict[int, Mask]] = defaultdict(dict)
     if path.suffix.lower() in _XML_SUFFIXES:
@@ -43,21 +43,21 @@ def masks_of(path: Path, sheet: str) -> Masks:
 
 
 def shown(digits: str, mask: Mask) -> str:
-    """The text that Excel shows for a whole number."""
-    template, places = mask
-    digits = digits.zfill(places)
-    first = len(digits) - places + 1
+    """Formats an integer as Excel displays it."""
+    template, width = mask
+    digits = digits.zfill(width)
+    first = len(digits) - width + 1
     return template.format(digits[:first], *digits[first:])
 
 
 def _mask(code: str) -> Mask | None:
-    """The mask of a format such as 00000 or "C-"0000, or None for that of a quantity."""
+    """Parses a code format such as 00000 or "C-"0000. Returns None for other number formats."""
     positive = code.partition(";")[0]
     tokens = _TOKEN.findall(positive)
-    places = tokens.count("0")
-    if "".join(tokens) != positive or places < 2:
+    width = tokens.count("0")
+    if "".join(tokens) != positive or width < 2:
         return None
-    return "".join("{}" if token == "0" else _literal(token) for token in tokens), places
+    return "".join("{}" if token == "0" else _literal(token) for token in tokens), width
 
 
 def _literal(token: str) -> str:
@@ -70,11 +70,11 @@ def _literal(token: str) -> str:
 def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
     styles = ElementTree.fromstring(book.read("xl/styles.xml"))
     codes = {
-        each.get("numFmtId"): _mask(each.get("formatCode", ""))
-        for each in styles.iterfind(f"{_MAIN}numFmts/{_MAIN}numFmt")
+        element.get("numFmtId"): _mask(element.get("formatCode", ""))
+        for element in styles.iterfind(f"{_MAIN}numFmts/{_MAIN}numFmt")
     }
     formats = enumerate(styles.iterfind(f"{_MAIN}cellXfs/{_MAIN}xf"))
-    masks = ((number, codes.get(each.get("numFmtId"))) for number, each in formats)
+    masks = ((number, codes.get(element.get("numFmtId"))) for number, element in formats)
     return {number: mask for number, mask in masks if mask}
 
 
@@ -105,7 +105,7 @@ def _position(cell: ElementTree.Element) -> tuple[int, int]:
 
 
 def _part(book: ZipFile, sheet: str) -> str:
-    """The file of a sheet."""
+    """Returns the path of a sheet's XML file within the archive."""
     sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN}sheet")
     link = next((each.get(_LINK) for each in sheets if each.get("name") == sheet), None)
     links = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
@@ -127,7 +127,7 @@ class LostCell:
 
 
 def lost_cells(path: Path, sheet: str) -> list[LostCell]:
-    """The errors of a sheet, and its formulas without a result. Older formats are not checked."""
+    """Finds a sheet's error cells and uncalculated formulas. Older formats are not checked."""
     if path.suffix.lower() not in _XML_SUFFIXES:
         return []
     try:
@@ -138,7 +138,7 @@ def lost_cells(path: Path, sheet: str) -> list[LostCell]:
 
 
 def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
-    """A fast test that spares most sheets the parsing of their XML."""
+    """Scans for formulas or errors, so that most sheets don't need XML parsing."""
     with book.open(_part(book, sheet)) as part:
         tail = b""
         while block := part.read(1 << 20):
