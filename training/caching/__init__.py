@@ -1,3 +1,3 @@
-"""The outputs of training steps, kept until their code, data, parameters or environment change."""
+"""Caches training step outputs until their code, data, parameters or environment change."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Keeps outputs of steps in a folder, by the digest of everything that they were made from."""
+"""An on-disk cache of step outputs, keyed by a digest of their inputs."""
 
 from __future__ import annotations
 
@@ -23,69 +23,69 @@ MOST_BYTES = 10_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """What a step returned, and the digest of its content; "" if that is not known."""
+    """A step's return value and its content digest ("" if unknown)."""
 
     value: Any
     digest: str
 
 
 class StepCache:
-    """Outputs by key; the least recently used ones are removed beyond ``most_bytes``."""
+    """An on-disk LRU cache of step outputs, with a size limit in bytes."""
 
-    def __init__(self, folder: Path, most_bytes: int = MOST_BYTES) -> None:
+    def __init__(self, folder: Path, max_bytes: int = MOST_BYTES) -> None:
         self._folder = folder
-        self._most_bytes = most_bytes
+        self._most_bytes = max_bytes
 
     def __contains__(self, key: str) -> bool:
         return (self._folder / key).is_dir()
 
     def get(self, key: str, packages: Path) -> Output | None:
-        """The verified output, or None if there is none. A package is copied to ``packages``.
+        """Returns the verified output, or None on a miss. Copies a package to ``packages``.
 
-        Raises DamagedData, and removes the output, if it has changed since it was kept.
+        Raises DamagedData, and removes the output, if it has changed since it was cached.
         """
-        place = self._folder / key
-        if not place.is_dir():
+        entry = self._folder / key
+        if not entry.is_dir():
             return None
-        os.utime(place)
+        os.utime(entry)
         try:
-            record = orjson.loads((place / _RECORD).read_bytes())
-            if _digest(place, record["value"]) != record["digest"]:
+            record = orjson.loads((entry / _RECORD).read_bytes())
+            if _digest(entry, record["value"]) != record["digest"]:
                 raise DamagedData("its digest has changed")
-            return Output(read_value(record["value"], place / "files", packages), record["digest"])
+            return Output(read_value(record["value"], entry / "files", packages), record["digest"])
         except Exception as error:
-            shutil.rmtree(place, ignore_errors=True)
-            raise DamagedData(f"a kept output was damaged: {error}") from None
+            shutil.rmtree(entry, ignore_errors=True)
+            raise DamagedData(f"a cached output was damaged: {error}") from None
 
     def put(self, key: str, value: Any, family: str = "") -> str:
-        """Keeps an output of a model family and returns the digest of its content.
+        """Caches a step output for a model family and returns its content digest.
 
-        Raises BadInput for a value that cannot be a file, OSError if the disk is full. Nothing is
-        kept then.
+        Raises BadInput if the value cannot be serialized, or OSError if the disk is full. Nothing
+        is cached in either case.
         """
         self._folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".making-", dir=self._folder) as folder:
-            place = Path(folder) / key
-            (place / "files").mkdir(parents=True)
-            data = ValueWriter(place / "files").data(value)
-            digest = _digest(place, data)
+            entry = Path(folder) / key
+            (entry / "files").mkdir(parents=True)
+            data = ValueWriter(entry / "files").data(value)
+            digest = _digest(entry, data)
             record = {"digest": digest, "value": data, "family": family}
-            (place / _RECORD).write_bytes(orjson.dumps(record))
+            (entry / _RECORD).write_bytes(orjson.dumps(record))
             shutil.rmtree(self._folder / key, ignore_errors=True)
-            place.rename(self._folder / key)
+            entry.rename(self._folder / key)
         self._trim()
         return digest
 
     def _trim(self) -> None:
-        """Removes what was not used for longest, until the rest is within the limit."""
-        used = 0
-        places = [place for place in self._folder.glob("*") if not place.name.startswith(".")]
-        for place in sorted(places, key=lambda p: p.stat().st_mtime, reverse=True):
-            size = sum(file.stat().st_size for file in files_of(place))
-            if used + size > self._most_bytes:
-                shutil.rmtree(place, ignore_errors=True)
+        """Evicts the least recently used entries until the cache fits its size limit."""
+        used_bytes = 0
+        entries = [entry for entry in self._folder.glob("*") if not entry.name.startswith(".")]
+        for entry in sorted(entries, key=lambda p: p.stat().st_mtime, reverse=True):
+            size = sum(file.stat().st_size for file in files_of(entry))
+            if used_bytes + size > self._most_bytes:
+                shutil.rmtree(entry, ignore_errors=True)
             else:
-                used += size
+                used_bytes += size
 
 
 def family_of_output(folder: Path) -> str:
@@ -96,5 +96,5 @@ def family_of_output(folder: Path) -> str:
         return ""
 
 
-def _digest(place: Path, data: Any) -> str:
-    return hashlib.sha256(canonical([data, tree_digest(place / "files")])).hexdigest()
+def _digest(entry: Path, data: Any) -> str:
+    return hashlib.sha256(canonical([data, tree_digest(entry / "files")])).hexdigest()

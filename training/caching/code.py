@@ -1,9 +1,9 @@
-"""A digest of everything in a project that a function can run.
+"""Computes a digest of all project code that is reachable from a function.
 
-It follows names from definition to definition, also into other modules of the project. Comments,
-docstrings and formatting do not count, nor do definitions that the function cannot reach. Where a
-name cannot be followed, a whole file counts, so that a changed step is never mistaken for the same.
-Around a module that names its ``__file__``, other files count too.
+Names are traced through definitions and across the project's modules. Comments, docstrings,
+formatting and unreachable definitions are ignored. If a name cannot be traced, the whole file is
+hashed, so a change is never missed. If a module uses ``__file__``, the data files next to it are
+hashed too.
 """
 
 from __future__ import annotations
@@ -35,19 +35,19 @@ class Code:
 
 
 def code_of(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -> Code:
-    """The code that a step of the model in ``file`` can run.
+    """Returns the code reachable from a step of the model defined in ``file``.
 
-    ``folders`` are those from which the project's modules are imported.
+    ``folders`` are the project's import roots.
     """
-    reader = _Reader(folders)
-    reader.follow(*_definition(function, file.resolve()))
-    return reader.code()
+    tracer = _Reader(folders)
+    tracer.follow(*_definition(function, file.resolve()))
+    return tracer.code()
 
 
 def _definition(function: Callable[..., Any], file: Path) -> tuple[Path, str]:
     """The file and name of a plain function; the whole model file for anything else.
 
-    That file has, or imports, whatever the function was made from.
+    The model file defines or imports everything that such a callable was built from.
     """
     if not isinstance(function, FunctionType) or function.__closure__ or function.__defaults__:
         return file, ALL
@@ -70,7 +70,7 @@ class _Statement:
         self.acts = not self.binds or not isinstance(node, _DEFINES)
 
     def matters(self, needed: set[str]) -> bool:
-        """Whether it defines one of the names, or may change what one of them stands for."""
+        """Whether the statement defines or may mutate one of the ``needed`` names."""
         acts = self.acts and self.reads & needed
         return ALL in needed or ALL in self.binds or bool(self.binds & needed or acts)
 
@@ -107,10 +107,10 @@ class _Module:
         return [_Statement(node) for node in tree.body]
 
     def newly_used(self) -> Iterator[_Statement]:
-        """The statements that matter for the needed names, and were not returned before."""
-        for place, statement in enumerate(self.statements):
-            if place not in self.used and statement.matters(self.needed):
-                self.used[place] = statement
+        """Yields each statement that affects the needed names, once across all calls."""
+        for index, statement in enumerate(self.statements):
+            if index not in self.used and statement.matters(self.needed):
+                self.used[index] = statement
                 yield statement
 
 
@@ -122,7 +122,7 @@ class _Reader:
         self._modules: dict[Path, _Module] = {}
 
     def follow(self, path: Path, name: str) -> None:
-        """Adds the definition of a name in a file of the project, and all that it uses."""
+        """Adds a name's definition and its dependencies. Ignores files outside the project."""
         if not any(path.is_relative_to(folder) for folder in self._folders):
             return
         module = self._modules.setdefault(path, _Module(path))
@@ -142,7 +142,7 @@ class _Reader:
                     self.follow(file, name)
 
     def code(self) -> Code:
-        """All that was followed."""
+        """Returns the digest and names of all code traced so far."""
         digest, names = hashlib.sha256(), set()
         for path, module in sorted(self._modules.items()):
             digest.update(f"{self._name(path)}\n".encode())
@@ -150,14 +150,16 @@ class _Reader:
                 digest.update(f"{statement.text}\n".encode())
                 names |= statement.names
             if any("__file__" in statement.names for statement in module.used.values()):
-                beside = (f for f in files_of(path.parent) if f.suffix not in (".py", ".pyc"))
-                digest.update(files_digest(path.parent, beside).encode())
+                data_files = (f for f in files_of(path.parent) if f.suffix not in (".py", ".pyc"))
+                digest.update(files_digest(path.parent, data_files).encode())
         return Code(digest.hexdigest(), frozenset(names))
 
     def _name(self, path: Path) -> str:
         """The path within the project, so that a copy of the project has the same digest."""
-        within = (path.relative_to(f).as_posix() for f in self._folders if path.is_relative_to(f))
-        return max(within, key=len)
+        relative_paths = (
+            path.relative_to(f).as_posix() for f in self._folders if path.is_relative_to(f)
+        )
+        return max(relative_paths, key=len)
 
     def _imported(
         self, path: Path, node: ast.Import | ast.ImportFrom
@@ -166,15 +168,15 @@ class _Reader:
             for alias in node.names:
                 yield from ((file, ALL) for file in self._files(self._folders, alias.name))
             return
-        above = [path.parents[node.level - 1]] if node.level else self._folders
+        roots = [path.parents[node.level - 1]] if node.level else self._folders
         for alias in node.names:
-            yield from ((file, alias.name) for file in self._files(above, node.module or ""))
-            inner = ".".join(filter(None, (node.module, alias.name)))
-            yield from ((file, ALL) for file in self._files(above, inner))
+            yield from ((file, alias.name) for file in self._files(roots, node.module or ""))
+            submodule = ".".join(filter(None, (node.module, alias.name)))
+            yield from ((file, ALL) for file in self._files(roots, submodule))
 
     def _files(self, folders: Iterable[Path], module: str) -> Iterator[Path]:
         """The file of a module or package, in each folder that has one."""
         for folder in folders:
-            place = folder.joinpath(*module.split(".")) if module else folder
-            files = (place.with_suffix(".py"), place / "__init__.py")
+            path = folder.joinpath(*module.split(".")) if module else folder
+            files = (path.with_suffix(".py"), path / "__init__.py")
             yield from (file.resolve() for file in files if file.is_file())

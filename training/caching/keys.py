@@ -1,4 +1,4 @@
-"""The key of a step's output: a digest of all that the output depends on."""
+"""Cache keys for steps: digests of everything that a step's output depends on."""
 
 from __future__ import annotations
 
@@ -29,29 +29,29 @@ _ABOUT = (
 )
 _LEARNING = ("rounds", "early_stopping", "report_every", "seed", "resources", "half_life", "refit")
 _PREPARING = ("objective", "pretrained", "max_tokens")
-"""Parameters by which the labels or columns of a model are made."""
+"""Parameters that affect how a model's labels or columns are built."""
 _WHOLE = frozenset({"__dict__", "asdict", "fields", "getattr", "settings", "train", "vars"})
-"""Names by which a step may read any field of the model."""
+"""Names that let a step read any field of the model."""
 
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """The file of a model, and the folders from which its modules are imported."""
+    """A model's file and its import roots."""
 
     file: Path
     folders: tuple[Path, ...]
 
     def code(self, model: CanvasModel, step: str) -> Code:
-        """The model's own code of a step; empty for a default step."""
+        """Returns the code of a custom step; empty for a default step."""
         function = getattr(model, step, None)
         return Code() if function is None else code_of(function, self.file, self.folders)
 
 
 def seen_by(step: str, model: CanvasModel, names: Collection[str]) -> CanvasModel:
-    """The model as a step receives it: without what cannot matter to it.
+    """Returns the model with the fields that cannot affect a step reset to their defaults.
 
-    ``names`` are those in the step's own code. So that a parameter of the training does not repeat
-    ``prepare``, that step sees the parameters only if it names them.
+    ``names`` are the names used in the step's custom code. ``prepare`` sees training parameters
+    only if it refers to them, so changing a hyperparameter does not rerun it.
     """
     if _WHOLE.intersection(names):
         return model
@@ -66,12 +66,15 @@ def seen_by(step: str, model: CanvasModel, names: Collection[str]) -> CanvasMode
 
 
 def key_of(step: str, code: Code, model: CanvasModel, inputs: Sequence[str]) -> str:
-    """The key of a step's output; ``inputs`` are digests. Raises BadInput if there can be none."""
+    """Returns a step's cache key, given the digests of its ``inputs``.
+
+    Raises BadInput if the model cannot be serialized.
+    """
     return digest_of(step, code.digest, definition_data(model), list(inputs))
 
 
 def definition_data(model: CanvasModel) -> dict[str, Any]:
-    """The model without its own steps, as data. Raises BadInput if a value cannot be data."""
+    """Serializes a model without its custom steps. Raises BadInput for an unsupported value."""
     writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in STEPS]
     data = {name: writer.data(getattr(model, name)) for name in names}
     if model.gates.significance is None:  # keeps the digests that earlier releases recorded
@@ -88,7 +91,7 @@ def digest_of(*parts: Any) -> str:
 
 
 def frame_digest(frame: TrainingFrame) -> str:
-    """A digest of the joined rows and of the plan by which they are read."""
+    """Returns a digest of a training frame's rows and plan."""
     digest = frame.record.get("digest")
     files = [digest] if digest else [file_digest(path) for path in frame.paths]
     return hashlib.sha256(canonical([files, to_data(frame.plan)])).hexdigest()
@@ -101,8 +104,8 @@ def _default(part: Any) -> Any:
 @lru_cache(maxsize=1)
 def _environment() -> list[str]:
     """Python, the machine, and each installed distribution with its version."""
-    places = [Path(place) for place in sys.path if Path(place).is_dir()]
-    distributions = {info.name for place in places for info in place.glob("*.dist-info")}
+    folders = [Path(folder) for folder in sys.path if Path(folder).is_dir()]
+    distributions = {info.name for folder in folders for info in folder.glob("*.dist-info")}
     return [platform.python_version(), platform.machine(), *sorted(distributions)]
 
 
@@ -110,5 +113,7 @@ def _environment() -> list[str]:
 def _release() -> str:
     """A digest of Tondo's own code that the default steps run."""
     root = Path(__file__).resolve().parents[2]
-    files = (file for room in ("features", "training") for file in (root / room).rglob("*.py"))
+    files = (
+        file for package in ("features", "training") for file in (root / package).rglob("*.py")
+    )
     return files_digest(root, sorted(files))

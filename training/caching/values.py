@@ -30,7 +30,7 @@ _PLAIN = (bool, int, str, type(None))
 class ValueWriter:
     """Turns values into JSON-compatible data and writes their large parts into ``folder``.
 
-    Without a folder, it refuses them.
+    If ``folder`` is None, values that need a file are rejected.
     """
 
     def __init__(self, folder: Path | None) -> None:
@@ -38,7 +38,7 @@ class ValueWriter:
         self._files = 0
 
     def data(self, value: Any) -> Any:
-        """The value as data. Raises BadInput for a type that cannot be read back."""
+        """Serializes a value. Raises BadInput for an unsupported type."""
         if isinstance(value, np.generic):
             value = value.item()
         if isinstance(value, float) and not math.isfinite(value):
@@ -65,7 +65,7 @@ class ValueWriter:
             return {"definition": definition}
         kind = type(value)
         if not (is_dataclass(value) and kind.__module__.startswith(_ROOM)):
-            raise BadInput(f"a value of type {kind.__qualname__} cannot be kept in a file")
+            raise BadInput(f"a value of type {kind.__qualname__} cannot be cached")
         parts = {part.name: self.data(getattr(value, part.name)) for part in fields(value)}
         return {"is": f"{kind.__module__}:{kind.__qualname__}", "fields": parts}
 
@@ -79,7 +79,7 @@ class ValueWriter:
 
 
 def read_value(data: Any, folder: Path, packages: Path) -> Any:
-    """The value from ``ValueWriter.data`` and its files; a package is copied to ``packages``.
+    """Deserializes the result of ``ValueWriter.data``. Copies a package to ``packages``.
 
     Verify the files first. Raises DamagedData for data of another release.
     """
@@ -115,12 +115,12 @@ def read_value(data: Any, folder: Path, packages: Path) -> Any:
             return from_data(definition)
         case {"is": kind, "fields": parts}:
             return _object_of(kind, {name: read(part) for name, part in parts.items()})
-    raise DamagedData(f"a kept output has an unknown part: {str(data)[:80]}")
+    raise DamagedData(f"a cached output has an unknown format: {str(data)[:80]}")
 
 
 def _save_array(path: Path, value: np.ndarray[Any, Any]) -> None:
     if value.dtype.hasobject:
-        raise BadInput("an array of Python objects cannot be kept in a file")
+        raise BadInput("an array of Python objects cannot be cached")
     with path.open("wb") as file:
         np.save(file, value, allow_pickle=False)
 
@@ -137,5 +137,5 @@ def _object_of(kind: str, parts: dict[str, Any]) -> Any:
     module, _, name = kind.partition(":")
     dataclass = getattr(import_module(module), name, None) if module.startswith(_ROOM) else None
     if not is_dataclass(dataclass):
-        raise DamagedData(f"a kept output is a {kind}, which this release does not know")
+        raise DamagedData(f"a cached output has type {kind}, which is unknown to this release")
     return dataclass(**parts)  # type: ignore[operator]

@@ -1,1 +1,1 @@
-"""Cheaper variants of a trained model, each measured beside the original on the same rows."""
+"""Builds cheaper variants of a trained model and compares them with the original."""

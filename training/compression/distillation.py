@@ -1,4 +1,4 @@
-"""Teaches a few small trees to answer as a larger model does."""
+"""Distills a large model (the teacher) into a few small trees (the student)."""
 
 from __future__ import annotations
 
@@ -19,35 +19,36 @@ from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
 STUDENT_OF = "student_of"
-"""The parameter of a student that names the version of its teacher."""
+"""The student parameter that records the teacher's version."""
 SERVED_ROWS = "served_rows"
-"""The parameter that has the number of served rows that a student learned from."""
+"""The student parameter that records how many served rows were used for training."""
 _SMALL: Mapping[str, Any] = {"max_depth": 5, "eta": 0.15}
 _ROUNDS, _PATIENCE = 100, 10
 
 
 def why_no_student(teacher: Package) -> str:
-    """Why trees cannot learn from a model; empty if they can."""
+    """Returns the reason that a model cannot be distilled, or "" if it can."""
     if teacher.manifest.answer.kind not in SINGLE:
-        return "a student learns a single number"
+        return "a student can only predict a single number"
     if any(column.tokenizer for column in teacher.manifest.columns):
-        return "a student cannot read sentences"
+        return "a student does not support text columns"
     return ""
 
 
 def student(
     model: CanvasModel, version: int, teacher: Package, served: pa.Table | None = None
 ) -> CanvasModel:
-    """A model of a few small trees that learns the scores of a teacher, which is a ``version``.
+    """Returns a small tree model that trains on the scores of ``teacher``.
 
-    It learns those of the training rows, and of ``served`` rows, which need no label.
+    ``version`` is the teacher's version. The teacher scores the training rows and the ``served``
+    rows, which need no labels.
     """
-    about = {STUDENT_OF: version} | ({} if served is None else {SERVED_ROWS: served.num_rows})
+    lineage = {STUDENT_OF: version} | ({} if served is None else {SERVED_ROWS: served.num_rows})
     return replace(
         model,
         framework="xgboost",
         answer=model.answer_kind,
-        parameters={**_SMALL, **about},
+        parameters={**_SMALL, **lineage},
         rounds=_ROUNDS,
         early_stopping=_PATIENCE,
         train=lambda context, dataset: _distilled(context, dataset, teacher, served),
@@ -65,11 +66,11 @@ def _distilled(
     )
     if served is not None:
         train = _with_served(train, dataset, teacher, served)
-    # A score to rank by is learnt like any other number.
+    # Ranking scores are distilled as a plain regression.
     kind = "probability" if dataset.answer.kind == "probability" else "value"
     model = replace(context.model, answer=kind, metric="", parameters=_SMALL)
-    lesson = replace(dataset, train=train, validate=validate, answer=Answer(kind))
-    return steps.fit(replace(context, model=model, trainer=LocalTrainer()), lesson)
+    student_dataset = replace(dataset, train=train, validate=validate, answer=Answer(kind))
+    return steps.fit(replace(context, model=model, trainer=LocalTrainer()), student_dataset)
 
 
 def _scores(teacher: Package, rows: pa.Table) -> Floats:
@@ -77,12 +78,12 @@ def _scores(teacher: Package, rows: pa.Table) -> Floats:
 
 
 def _with_served(train: Split, dataset: Dataset, teacher: Package, served: pa.Table) -> Split:
-    """Adds served rows, but none that is also a test row: the student would look too good."""
+    """Adds served rows to the training split, skipping test rows to avoid leakage."""
     matrix = compile_table(dataset.plan, dataset.columns)(served)
-    tested = {row.tobytes() for row in dataset.test.matrix}
-    new = np.array([row.tobytes() not in tested for row in matrix], dtype=bool)
+    test_rows = {row.tobytes() for row in dataset.test.matrix}
+    is_new = np.array([row.tobytes() not in test_rows for row in matrix], dtype=bool)
     return replace(
         train,
-        matrix=np.concatenate([train.matrix, matrix[new]]),
-        label=np.concatenate([train.label, _scores(teacher, served)[new]]),
+        matrix=np.concatenate([train.matrix, matrix[is_new]]),
+        label=np.concatenate([train.label, _scores(teacher, served)[is_new]]),
     )

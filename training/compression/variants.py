@@ -1,4 +1,4 @@
-"""Makes the variants of a model, measures each on the same rows, and picks one."""
+"""Builds variants of a model, measures each on the same rows, and picks one."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ from tondo.training.trainers.port import FittedModel
 
 ORIGINAL, PRUNED, STUDENT, INT8 = "original", "pruned", "student", "int8"
 _RESERVE = 0.5
-"""The share of the allowed loss that pruning leaves, because the test rows are other ones."""
+"""The fraction of the allowed loss that pruning may use, leaving a margin for the test rows."""
 _TURNS = 5
 _ALIKE = 1.1
-"""Times that differ by a tenth may be the same."""
+"""Latencies within this ratio count as a tie."""
 Built = tuple[CanvasModel, Package]
-"""A model whose train step returns what was learnt already, and its package."""
+"""A model whose train step returns the already fitted result, and its package."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Variant:
-    """A model with what was measured of its package.
+    """A model variant and its measurements.
 
     ``value`` is the primary metric on the test rows, and ``loss`` how much worse that is than the
-    original's. ``profile`` is that of ``profile_of``.
+    original's. ``profile`` is the result of ``profile_of``.
     """
 
     name: str
@@ -56,53 +56,53 @@ def variants(
     max_loss: float,
     served: pa.Table | None = None,
 ) -> tuple[list[Variant], dict[str, str]]:
-    """The original ``package`` of a version with its variants, and why there are not others.
+    """Returns the original and its variants, plus the reason for each skipped variant.
 
-    ``context`` is that of the run that made it. ``max_loss`` is how much worse the primary metric
-    may become. A student also learns from ``served`` rows, which need no label.
+    ``context`` belongs to the run that produced ``package``. ``max_loss`` is how much worse the
+    primary metric may get. A student also trains on ``served`` rows, which need no labels.
     """
     model, reasons = context.model, dict[str, str]()
     dataset = (model.prepare or steps.prepare)(context)
     models = {ORIGINAL: (model, package)}
-    if fewer := _pruned(context, package, dataset.validate, max_loss * _RESERVE):
-        models[PRUNED] = fewer
+    if pruned := _pruned(context, package, dataset.validate, max_loss * _RESERVE):
+        models[PRUNED] = pruned
     else:
         reasons[PRUNED] = "every column is needed"
-    if why := why_no_student(package):
-        reasons[STUDENT] = why
+    if reason := why_no_student(package):
+        reasons[STUDENT] = reason
     else:
-        small = student(fewer[0] if fewer else model, version, package, served)
-        models[STUDENT] = _built(context, small, STUDENT)
+        student_model = student(pruned[0] if pruned else model, version, package, served)
+        models[STUDENT] = _built(context, student_model, STUDENT)
     if package.manifest.framework == "torch":
         try:
-            models[INT8] = _in_int8(context, *(fewer or (model, package)))
+            models[INT8] = _in_int8(context, *(pruned or (model, package)))
         except BadInput as error:
             reasons[INT8] = error.what
     return _measured(models, dataset.test), reasons
 
 
 def choose(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
-    """The fastest variant whose metric is good enough, and why it is that one.
+    """Returns the fastest variant within ``max_loss``, and the reason for the choice.
 
-    Of those that are as fast, it is the one that reads the fewest columns, then the smallest. The
-    original comes first among the variants, and stays if none is cheaper.
+    Ties go to the fewest columns, then to the smallest package. The original must be listed first,
+    and wins if no variant is cheaper.
     """
-    good = [variant for variant in variants if variant.loss <= max_loss]
-    fastest = min(variant.profile["row_us"] for variant in good)
-    alike = [variant for variant in good if variant.profile["row_us"] <= fastest * _ALIKE]
-    best = min(alike, key=lambda variant: (variant.columns, variant.profile["package_bytes"]))
+    eligible = [variant for variant in variants if variant.loss <= max_loss]
+    fastest = min(variant.profile["row_us"] for variant in eligible)
+    tied = [variant for variant in eligible if variant.profile["row_us"] <= fastest * _ALIKE]
+    best = min(tied, key=lambda variant: (variant.columns, variant.profile["package_bytes"]))
     limit = f"within {max_loss:.3g} of the original's {best.model.metric}"
     if best.name != ORIGINAL:
         return best, f"{best.name} is the cheapest {limit}"
-    if len(good) == 1:
+    if len(eligible) == 1:
         return best, f"the original stays: no variant is {limit}"
     return best, f"the original stays: no variant {limit} is cheaper"
 
 
 def _measured(models: Mapping[str, Built], test: Split) -> list[Variant]:
-    """Measures all of them in turns, because other work on the machine disturbs."""
+    """Measures the models in interleaved passes, to even out noise from other processes."""
     packages = [package for _, package in models.values()]
-    turns = [[profile_of(package) for package in packages] for _ in range(_TURNS)]
+    passes = [[profile_of(package) for package in packages] for _ in range(_TURNS)]
     values = [_value(package, test) for package in packages]
     return [
         Variant(
@@ -114,7 +114,7 @@ def _measured(models: Mapping[str, Built], test: Split) -> list[Variant]:
             profile={key: min(profile[key] for profile in profiles) for key in profiles[0]},
         )
         for (name, (model, package)), value, profiles in zip(
-            models.items(), values, zip(*turns, strict=True), strict=True
+            models.items(), values, zip(*passes, strict=True), strict=True
         )
     ]
 
@@ -122,25 +122,25 @@ def _measured(models: Mapping[str, Built], test: Split) -> list[Variant]:
 def _pruned(
     context: RunContext, package: Package, validate: Split, max_loss: float
 ) -> Built | None:
-    """The model without as many columns as the loss on the validation rows allows, by bisection."""
-    model, before = context.model, _value(package, validate)
+    """Drops as many columns as ``max_loss`` allows on the validation rows, using bisection."""
+    model, baseline = context.model, _value(package, validate)
     names, best = _least_first(package, validate), None
-    fine, too_many = 0, len(names)
-    while too_many - fine > 1:
-        count = (fine + too_many) // 2
-        fewer = replace(model, without=(*model.without, *names[:count]))
-        built = _built(context, fewer, f"without {count} columns")
-        if _loss(model.metric, before, _value(built[1], validate)) <= max_loss:
-            fine, best = count, built
+    safe_count, too_many = 0, len(names)
+    while too_many - safe_count > 1:
+        count = (safe_count + too_many) // 2
+        candidate = replace(model, without=(*model.without, *names[:count]))
+        built = _built(context, candidate, f"without {count} columns")
+        if _loss(model.metric, baseline, _value(built[1], validate)) <= max_loss:
+            safe_count, best = count, built
         else:
             too_many = count
     return best
 
 
 def _least_first(package: Package, split: Split) -> list[str]:
-    """The names of the package's columns, by how much worse it becomes if one is shuffled.
+    """Returns the column names in ascending order of permutation importance.
 
-    Empty if that cannot be measured, or if there is only one.
+    The list is empty if importance cannot be measured or there is only one column.
     """
     if len(package.manifest.columns) < 2:
         return []
@@ -159,26 +159,26 @@ def _least_first(package: Package, split: Split) -> list[str]:
 
 
 def _in_int8(context: RunContext, model: CanvasModel, package: Package) -> Built:
-    """The network of a package with weights of 8 bits, without another training."""
+    """Quantizes a package's network to 8-bit weights, without retraining."""
     from tondo.training.trainers.networks import quantized
 
     manifest, content = package.manifest, (package.path / FILES["torch"]).read_bytes()
-    small = quantized(
+    fitted = quantized(
         FittedModel(content, 0, {}, 0.0, manifest.framework, manifest.framework_version)
     )
     parameters = {**model.parameters, "int8": True}
-    int8 = replace(model, parameters=parameters, train=lambda context, dataset: small)
+    int8 = replace(model, parameters=parameters, train=lambda context, dataset: fitted)
     return _built(context, int8, INT8)
 
 
 def _built(context: RunContext, model: CanvasModel, name: str) -> Built:
     context.report(Progress(name))
-    part = name.replace(" ", "-")
-    run, folder = f"{context.run_id}-{part}", context.folder / part
-    here = replace(context, model=model, folder=folder, run_id=run)
-    dataset = (model.prepare or steps.prepare)(here)
-    fitted = (model.train or steps.train)(here, dataset)
-    package = (model.assemble or steps.assemble)(here, dataset, fitted)
+    suffix = name.replace(" ", "-")
+    run, folder = f"{context.run_id}-{suffix}", context.folder / suffix
+    variant_context = replace(context, model=model, folder=folder, run_id=run)
+    dataset = (model.prepare or steps.prepare)(variant_context)
+    fitted = (model.train or steps.train)(variant_context, dataset)
+    package = (model.assemble or steps.assemble)(variant_context, dataset, fitted)
     return replace(model, train=lambda context, dataset: fitted), package
 
 
@@ -187,7 +187,7 @@ def _value(package: Package, split: Split) -> float:
     score = package.open_runtime().predict(package.prepare_table(split.table))
     value = MEASURES[answer.kind][metric](outcomes(split, score), answer)
     if value is None:
-        raise BadInput(f"{metric} cannot be measured: the rows have labels of one class only")
+        raise BadInput(f"{metric} cannot be measured: all labels belong to the same class")
     return value
 
 

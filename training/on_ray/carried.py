@@ -1,4 +1,4 @@
-"""Carries files of this node's disk to processes on others, through Ray's object store."""
+"""Transfers local files to other nodes through Ray's object store."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ _PIECE = 1 << 26
 
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """A file in pieces, which all processes can get while the one lives that carries it."""
+    """A file stored in chunks in Ray's object store, available while its owner process lives."""
 
     name: str
     pieces: Sequence[Any]
 
     def copy(self) -> Path:
-        """The file on this node's disk, where it stays as long as this process."""
+        """Returns the path of a local copy, which exists until this process exits."""
         path = own_folder() / f"{self.pieces[0].hex()}-{self.name}"
         if not path.exists():
             with atomic_write(path) as temporary, temporary.open("wb") as file:
@@ -41,7 +41,7 @@ def carried(path: Path) -> Carried:
 
 
 def with_files(job: TrainingJob, files: Sequence[Carried]) -> TrainingJob:
-    """The job with copies of its files, if they were carried here."""
+    """Returns the job with local copies of its data files, if any were transferred."""
     if not files:
         return job
     train, validate = (file.copy() for file in files)

@@ -40,7 +40,7 @@ class CheckpointIndex(UserCallback):  # type: ignore[misc]
         elif backup := self._read_complete(self._backup):
             self._write(self._index, backup)
         elif self._files.get_file_info(self._index).is_file:
-            _log.warning("%s is damaged, so the training starts from round 0", self._index)
+            _log.warning("%s is damaged, so training restarts from round 0", self._index)
             self._files.delete_file(self._index)
 
     def _write(self, path: str, content: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Short notes that the processes of a training leave for each other: in files, or through Ray."""
+"""Small values shared between the processes of a training run, in files or through Ray."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _SUFFIX = ".json"
 
 
 class Notes(Protocol):
-    """Data by name, for all workers: who reads it finds what was written before, or later."""
+    """A key-value store shared by all workers. A read sees every write that completed before it."""
 
     def read(self, name: str) -> Any:
-        """What was written last under a name; None if nothing was."""
+        """Returns the latest value for a name, or None if there is none."""
         ...
 
     def write(self, name: str, data: object) -> None:
-        """Replaces what is under a name."""
+        """Sets the value for a name."""
         ...
 
     def remove(self, name: str) -> None:
@@ -87,11 +87,11 @@ class RayNotes(Notes):
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """Lets all workers of an attempt save and end after the same round, as a machine is taken away.
+    """Makes all workers save a checkpoint and exit after the same round when one is preempted.
 
-    ``is_given`` says whether this worker has got a notice, and ``name`` is the attempt's own among
-    the notes. No worker finishes a round without the others. What one of them writes after a round
-    has therefore reached all when the next one ends.
+    ``is_given`` returns whether this worker has received a preemption notice. ``name`` is the
+    attempt's key in ``notes``. Rounds are synchronized, so a value written after one round is
+    visible to all workers by the end of the next.
     """
 
     notes: Notes
@@ -100,7 +100,7 @@ class Notice:
     is_given: Callable[[], bool]
 
     def is_last(self, rounds: int) -> bool:
-        """Whether the workers should end after so many rounds; each asks after every round."""
+        """Whether to stop after ``rounds`` rounds. Each worker calls this after every round."""
         last = self._last()
         if last is None and self.is_given():
             last = rounds if self.workers == 1 else rounds + 1
@@ -108,7 +108,7 @@ class Notice:
         return last == rounds
 
     def is_over(self, rounds: int) -> bool:
-        """Whether the workers should have ended by now; a model may need a later round for it."""
+        """Whether the agreed last round has been reached. Some models can only stop later."""
         last = self._last()
         return last is not None and last <= rounds
 

@@ -1,4 +1,4 @@
-"""Reads rows from the disk of another node, of which only a worker's own reach it."""
+"""Streams a worker's shard of rows from another node's disk."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ _AHEAD = 2
 
 @dataclass(frozen=True, slots=True)
 class RemoteRows:
-    """Reads as ``read_parts`` does, in a task on the ``node`` with this id."""
+    """Runs ``read_parts`` in a Ray task on the node with ID ``node``."""
 
     node: str
 
     def __call__(self, path: Path, shard: int, shards: int) -> Iterator[Rows]:
-        """The parts, of which few are in memory at the same time."""
+        """Yields a shard in parts, holding only a few in memory at a time."""
         task = ray.remote(read_parts).options(
             name=f"read {path.name} for worker {shard + 1} of {shards}",
             num_cpus=0,
@@ -31,5 +31,5 @@ class RemoteRows:
         )
         for reference in task.remote(path, shard, shards):
             part: Rows = ray.get(reference)
-            # Ray's memory cannot be written to, and is needed for the next parts.
+            # Object store memory is read-only, and must be freed for the next parts.
             yield replace(part, matrix=part.matrix.copy())

@@ -44,12 +44,12 @@ _FROM_DISK = "from-disk"
 _POLL_SECONDS = 0.25
 _DRAIN_POLL_SECONDS = 2.0
 _NOTIFIED = threading.Event()
-"""Set in a worker whose process or node is about to be ended."""
+"""Set in a worker whose process or node is about to be terminated."""
 _NO_MEMORY = "low on memory"
 _ENVIRONMENT = {
     # A report waits until the controller next polls its workers, by default every 2 s.
     "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.05",
-    # Workers notice themselves that their node drains. Ray's watcher is one more process, which
+    # Workers detect a draining node on their own. Ray's watcher is an extra process, which
     # takes seconds to start.
     "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",
 }
@@ -58,11 +58,11 @@ _ENVIRONMENT = {
 class RayTrainer(Trainer):
     """Trains on the Ray cluster that this process is connected to.
 
-    ``storage`` is a path that all nodes share, or else an address on an object storage. It has a
-    folder with checkpoints for each job name, and a job that is started again under its name
-    resumes from the last one. ``workers`` is their number, or the least and the most. Each gets
-    ``cpus`` CPUs, and a node with the given ``labels``, and learns from its own share of the rows:
-    from its disk if they are too many for its ``memory``. ``framework`` is that of a CanvasModel.
+    ``storage`` is a path shared by all nodes, or an object storage URL. It holds a checkpoint
+    folder per job name, so a job restarted under the same name resumes from its last checkpoint.
+    ``workers`` is a count or a (min, max) range. Each worker gets ``cpus`` CPUs on a node with the
+    given ``labels`` and trains on its own shard, from disk if the shard does not fit in ``memory``.
+    ``framework`` is a CanvasModel framework name.
     """
 
     def __init__(
@@ -119,24 +119,24 @@ class RayTrainer(Trainer):
         folder.mkdir(parents=True, exist_ok=True)
         return FileNotes(folder)
 
-    def _result(self, job: TrainingJob, notes: Notes, tries: int) -> Any:
+    def _result(self, job: TrainingJob, notes: Notes, retries: int) -> Any:
         try:
             result = self._trainer(job, notes).fit()
-            # Workers that end because of a notice return True. Others go on elsewhere.
-            return self._result(job, notes, tries) if result.return_value else result
+            # Preempted workers return True. Resume the run on new workers.
+            return self._result(job, notes, retries) if result.return_value else result
         except TrainingFailedError as error:
             raise _failure(job, error) from error
         except RayActorError as error:
-            # Ray starts dead workers again, but not the process that controls them.
-            if not tries:
+            # Ray restarts dead workers, but not their controller.
+            if not retries:
                 raise _failure(job, error) from error
-        return self._result(job, notes, tries - 1)
+        return self._result(job, notes, retries - 1)
 
     def _trainer(self, job: TrainingJob, notes: Notes) -> Any:
-        here = ray.get_runtime_context().get_node_id()
+        node_id = ray.get_runtime_context().get_node_id()
         config = {
             "job": job,
-            "read": read_parts if self._is_shared else RemoteRows(here),
+            "read": read_parts if self._is_shared else RemoteRows(node_id),
             "notes": notes,
             "framework": self._framework,
             "gpus": self._resources.get("GPU", 0),
@@ -166,22 +166,22 @@ class RayTrainer(Trainer):
 
 
 def _failure(job: TrainingJob, error: Exception) -> TrainingError:
-    """Why a training failed on the cluster, without the traceback."""
+    """Converts a Ray failure to a TrainingError without the traceback."""
     workers = getattr(error, "worker_failures", {0: error})
     reason = str(next(iter(workers.values()))).strip()
     if _NO_MEMORY in reason:
         return TrainingError(
-            f"{job.name}: a worker was ended because its node ran out of memory",
-            "Ask for a larger node with Resources(memory=…), or learn from fewer rows.",
+            f"{job.name}: a worker was killed because its node ran out of memory",
+            "Request a larger node with Resources(memory=…), or train on fewer rows.",
         )
     return TrainingError(
         f"{job.name} failed on the cluster: {reason.splitlines()[-1]}",
-        "The log of its Ray job has the traceback.",
+        "See the Ray job's log for the traceback.",
     )
 
 
 def _ray_class(workers: int | tuple[int, int], framework: str) -> Any:
-    """One worker needs no collective communication, which takes seconds to load."""
+    """Returns the Ray trainer class. A single worker skips the slow-loading collective backend."""
     if workers == 1:
         from ray.train.v2.api.data_parallel_trainer import DataParallelTrainer
 
@@ -192,19 +192,19 @@ def _ray_class(workers: int | tuple[int, int], framework: str) -> Any:
 
 
 def _listen() -> None:
-    """Takes SIGTERM for a notice. Only the main thread can do so, which does not train."""
-    before = signal.getsignal(signal.SIGTERM)
+    """Treats SIGTERM as a preemption notice. Must run on the main thread, which does not train."""
+    previous_handler = signal.getsignal(signal.SIGTERM)
 
-    def take(number: int, frame: Any) -> None:
-        if _NOTIFIED.is_set() and callable(before):
-            before(number, frame)  # the second one ends the process
+    def on_sigterm(number: int, frame: Any) -> None:
+        if _NOTIFIED.is_set() and callable(previous_handler):
+            previous_handler(number, frame)  # a second SIGTERM stops the process
         _NOTIFIED.set()
 
-    signal.signal(signal.SIGTERM, take)
+    signal.signal(signal.SIGTERM, on_sigterm)
 
 
 def _watch_node() -> None:
-    """Gives notice when the node of this worker drains."""
+    """Signals preemption when this worker's node starts draining."""
     node = ray.get_runtime_context().get_node_id()
     while not _NOTIFIED.wait(_DRAIN_POLL_SECONDS):
         if is_draining(node):
@@ -212,18 +212,18 @@ def _watch_node() -> None:
 
 
 class _Yielded(Exception):
-    """The worker has saved a checkpoint and ends, because it got a notice."""
+    """Raised to stop a preempted worker after it has saved a checkpoint."""
 
 
 def _train_worker(config: dict[str, Any]) -> bool:
-    """Runs in each worker. Returns whether it ended early because of a notice.
+    """Runs the training loop in a worker. Returns True if the worker was preempted.
 
-    An error of the model itself would come again with each attempt. The next one ends at once, and
-    the error is raised where the training was asked for.
+    A model error would recur on every retry, so it is recorded in the notes. The next attempt then
+    exits immediately, and the driver raises the error.
     """
     job, notes, meter = config["job"], config["notes"], Meter(config["gpus"])
     context = ray.train.get_context()
-    rank, world = context.get_world_rank(), context.get_world_size()
+    rank, world_size = context.get_world_rank(), context.get_world_size()
     if notes.read(_ERROR):
         return False
     latest = ray.train.get_checkpoint()
@@ -231,14 +231,14 @@ def _train_worker(config: dict[str, Any]) -> bool:
     if rank == 0:
         attempts = notes.read(_ATTEMPTS) or []
         notes.write(_ATTEMPTS, [*attempts, [os.getpid(), start.rounds]])
-    # XGBoost and LightGBM would load it for seconds, and need it only for estimators.
+    # XGBoost and LightGBM would spend seconds importing sklearn, which only estimators need.
     sys.modules.setdefault("sklearn", None)  # type: ignore[arg-type]
     trainer = local_trainer(config["framework"], "cuda" if config["gpus"] else "cpu")
-    if config["framework"] == "lightgbm" and world > 1:
+    if config["framework"] == "lightgbm" and world_size > 1:
         job = _with_network(job)
-    # Workers of an earlier attempt may still be ending.
+    # Workers of an earlier attempt may still be shutting down.
     attempt = ray.get_runtime_context().get_placement_group_id()
-    notice = Notice(notes, f"notice-{attempt}", world, _NOTIFIED.is_set)
+    notice = Notice(notes, f"notice-{attempt}", world_size, _NOTIFIED.is_set)
     threading.Thread(target=_watch_node, daemon=True).start()
 
     def save(saved: Checkpoint) -> None:
@@ -249,7 +249,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
 
     try:
         read: ReadParts = config["read"]
-        rows = trainer.load_rows(job, rank, world, read)
+        rows = trainer.load_rows(job, rank, world_size, read)
         if rows.from_disk:
             notes.write(_FROM_DISK, True)
         trainer.train(rows, job, start, save, notice.is_last)
@@ -257,7 +257,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
         return True
     except TondoError as error:
         notes.write(_ERROR, [error.what, error.hint, is_transient(error)])
-        if world > 1:  # else the others would wait for this one
+        if world_size > 1:  # otherwise the other workers would hang
             raise
     return False
 
@@ -276,29 +276,29 @@ def _save(saved: Checkpoint, job: TrainingJob, notes: Notes, rank: int) -> None:
     if rank != 0:
         ray.train.report(numbers)
         return
-    with tempfile.TemporaryDirectory() as place:
-        write_checkpoint(Path(place), saved)
-        local = ray.train.Checkpoint.from_directory(place)
+    with tempfile.TemporaryDirectory() as folder:
+        write_checkpoint(Path(folder), saved)
+        local = ray.train.Checkpoint.from_directory(folder)
         ray.train.report(numbers, checkpoint=local, checkpoint_upload_fn=_stored)
     notes.write(_PROGRESS, [saved.rounds, job.rounds, numbers])
 
 
 def _stored(checkpoint: Any, name: str) -> Any:
-    """Copies a checkpoint to where Ray Train keeps them, because Ray's own copy can lose errors."""
-    place = ray.train.get_context().get_storage()
-    path = place.build_checkpoint_path_from_name(name)
-    copy_all(checkpoint.filesystem, checkpoint.path, place.storage_filesystem, path)
-    return ray.train.Checkpoint(path, place.storage_filesystem)
+    """Uploads a checkpoint to Ray Train's storage. Ray's own upload can swallow errors."""
+    storage = ray.train.get_context().get_storage()
+    path = storage.build_checkpoint_path_from_name(name)
+    copy_all(checkpoint.filesystem, checkpoint.path, storage.storage_filesystem, path)
+    return ray.train.Checkpoint(path, storage.storage_filesystem)
 
 
 def _restored(checkpoint: Any) -> Checkpoint:
-    with checkpoint.as_directory() as place:
-        return read_checkpoint(Path(place))
+    with checkpoint.as_directory() as folder:
+        return read_checkpoint(Path(folder))
 
 
 @contextmanager
 def _counting(notes: Notes) -> Iterator[None]:
-    """Counts what the workers have taken in the block, up to their last checkpoints."""
+    """Records the compute time that workers use in the block, up to their last checkpoints."""
     try:
         yield
     finally:
@@ -309,7 +309,7 @@ def _counting(notes: Notes) -> Iterator[None]:
 
 @contextmanager
 def _following(notes: Notes, report: Report) -> Iterator[None]:
-    """Reports the progress that the worker notes, until the block ends."""
+    """Forwards worker progress to ``report`` until the block exits."""
     if report is silent:
         yield
         return
@@ -336,12 +336,12 @@ def _following(notes: Notes, report: Report) -> Iterator[None]:
 @contextmanager
 def _environment() -> Iterator[None]:
     """Sets the environment variables that Ray Train reads when it starts a run."""
-    before = {name: os.environ.get(name) for name in _ENVIRONMENT}
+    previous = {name: os.environ.get(name) for name in _ENVIRONMENT}
     os.environ.update(_ENVIRONMENT)
     try:
         yield
     finally:
-        for name, value in before.items():
+        for name, value in previous.items():
             os.environ.pop(name)
             if value is not None:
                 os.environ[name] = value

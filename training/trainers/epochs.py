@@ -24,19 +24,19 @@ from tondo.training.trainers.resumable import Checkpoint, IsUrgent, best_round, 
 
 _MOST_EPOCHS = 100_003
 _BEST, _NOW, _OPTIMIZER = "best.", "now.", "optimizer."
-"""The names of a checkpoint's tensors begin with these."""
+"""Prefixes of the tensor names in a checkpoint."""
 Tensors = dict[str, torch.Tensor]
 Loss = Callable[[torch.Tensor, torch.Tensor, torch.Tensor | None], torch.Tensor]
-"""The loss of raw outputs, labels, and the groups in which rows are ranked."""
+"""A loss function that takes raw outputs, labels and ranking groups."""
 
 
 class Diverged(TrainingError):
-    """The weights of a network are no longer numbers."""
+    """Raised when a network's weights become NaN or infinite."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Examples:
-    """What the network reads, with the labels and groups of the same rows."""
+    """Network inputs with their labels and groups."""
 
     inputs: torch.Tensor
     rows: Rows
@@ -44,7 +44,7 @@ class Examples:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Lesson:
-    """The training rows as tensors; ``group`` has the number of each row's group, from 0."""
+    """The training rows as tensors. ``group`` holds each row's zero-based group index."""
 
     inputs: torch.Tensor
     label: torch.Tensor
@@ -53,10 +53,9 @@ class _Lesson:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Epochs:
-    """Trains networks for a job on a ``device``. ``batch`` is the number of rows between two steps.
+    """The training loop for a job's network on ``device``. ``batch`` is the batch size.
 
-    With several workers, each computes its share of every batch, so that their number changes
-    nothing but the rounding.
+    Each worker computes a shard of every batch, so the worker count affects only rounding.
     """
 
     job: TrainingJob
@@ -76,7 +75,7 @@ class Epochs:
         """Trains from ``start`` until all epochs are done or early stopping applies.
 
         Sets the scale of numeric labels first. Calls ``save_now`` after every ``report_every``
-        epochs, at the end, and as soon as it ``is_urgent``. Raises Diverged, or TrainingError if
+        epochs, at the end, and when ``is_urgent`` is true. Raises Diverged, or TrainingError if
         the metric cannot be measured.
         """
         job, run, last = self.job, _Run(self.job.metric, network, optimizer), start
@@ -84,19 +83,19 @@ class Epochs:
         if train.rows.group is not None:
             group = torch.from_numpy(np.unique(train.rows.group, return_inverse=True)[1])
         run.restore(start)
-        # A GPU gets its rows batch by batch, and prepares them in no time.
-        is_ahead = self.device == "cpu" and not is_on_disk(train.rows.matrix)
-        inputs = network.ahead(train.inputs) if is_ahead else train.inputs
-        lesson = _Lesson(inputs, label, group)
+        # A GPU gets its rows batch by batch, and preprocesses them at negligible cost.
+        precompute = self.device == "cpu" and not is_on_disk(train.rows.matrix)
+        inputs = network.ahead(train.inputs) if precompute else train.inputs
+        tensors = _Lesson(inputs, label, group)
         while not run.is_over(job):
             # An epoch draws the same random numbers after a restart.
             torch.manual_seed(job.seed * _MOST_EPOCHS + len(run.curve))
             network.train()
             for batch in _batches(len(label), group, self.batch):
-                self._step(network, optimizer, lesson, batch)
+                self._step(network, optimizer, tensors, batch)
             run.add(self._measured(network.eval(), validate, len(run.curve)))
-            done = len(run.curve)
-            if done % job.report_every == 0 or run.is_over(job) or is_urgent(done):
+            epochs_done = len(run.curve)
+            if epochs_done % job.report_every == 0 or run.is_over(job) or is_urgent(epochs_done):
                 last = run.checkpoint()
                 save_now(last)
         return last
@@ -105,62 +104,62 @@ class Epochs:
         self,
         network: Network,
         optimizer: torch.optim.Optimizer,
-        lesson: _Lesson,
+        tensors: _Lesson,
         batch: torch.Tensor,
     ) -> None:
         optimizer.zero_grad()
-        share = _share(batch, lesson.group)
-        if len(share):
-            loss = self._loss(network, lesson, batch, share)
-            (loss * _weight(share, batch, lesson.group)).backward()
+        shard = _share(batch, tensors.group)
+        if len(shard):
+            loss = self._loss(network, tensors, batch, shard)
+            (loss * _weight(shard, batch, tensors.group)).backward()
         _add_up(network)
         optimizer.step()
 
     def _loss(
-        self, network: Network, lesson: _Lesson, batch: torch.Tensor, share: torch.Tensor
+        self, network: Network, tensors: _Lesson, batch: torch.Tensor, shard: torch.Tensor
     ) -> torch.Tensor:
-        """The mean loss of this worker's ``share`` of a batch; both are places of rows."""
-        group = None if lesson.group is None else lesson.group[share].to(self.device)
+        """Returns the mean loss of this worker's shard of a batch, both given as row indices."""
+        group = None if tensors.group is None else tensors.group[shard].to(self.device)
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
-            raw = network.raw_of(lesson.inputs.index_select(0, share).to(self.device))
-        return _loss_of(self.job.answer)(raw.float(), lesson.label[share].to(self.device), group)
+            raw = network.raw_of(tensors.inputs.index_select(0, shard).to(self.device))
+        return _loss_of(self.job.answer)(raw.float(), tensors.label[shard].to(self.device), group)
 
     def _label(self, network: Network, label: Floats) -> torch.Tensor:
-        """The labels as the network learns them; sets its ``target`` if they are numbers."""
-        plain = torch.from_numpy(label.astype(np.float32))
+        """Returns the training targets. Numeric labels are scaled, setting ``network.target``."""
+        unscaled = torch.from_numpy(label.astype(np.float32))
         if network.is_probability or self.job.answer.kind == "ranking":
-            return plain
-        spread = label.std(axis=0)
-        scale = np.stack([label.mean(axis=0), np.where(spread > 0, spread, 1.0)])
+            return unscaled
+        std = label.std(axis=0)
+        scale = np.stack([label.mean(axis=0), np.where(std > 0, std, 1.0)])
         network.target.view(2, -1).copy_(torch.from_numpy(scale.reshape(2, -1)))
         target = network.target.cpu()
         target = target if label.ndim > 1 else target.view(2, -1)[:, 0]
-        return (plain - target[0]) / target[1]
+        return (unscaled - target[0]) / target[1]
 
     def _measured(self, network: Network, examples: Examples, epoch: int) -> float:
-        """The metric on the validation rows, as the first worker finds it."""
+        """Computes the validation metric on rank 0 and broadcasts it to all workers."""
         value = self._metric(network, examples) if _worker()[0] == 0 else 0.0
         if _worker()[1] > 1:
             shared = torch.tensor([value], dtype=torch.float64, device=self.device)
             distributed.broadcast(shared, 0)
             value = shared.item()
         if np.isinf(value):
-            what = f"{self.job.name}: the network diverged in epoch {epoch + 1}"
-            raise Diverged(what, "Lower learning_rate.")
+            message = f"{self.job.name}: the network diverged in epoch {epoch + 1}"
+            raise Diverged(message, "Lower learning_rate.")
         if np.isnan(value):
             raise TrainingError(
                 f"{self.job.name}: {self.job.metric} cannot be measured on the validation rows",
-                "Check that they have labels of both classes, or lower the learning rate.",
+                "Check that the validation rows include both classes, or lower the learning rate.",
             )
         return value
 
     def _parts(self, examples: Examples) -> Iterator[torch.Tensor]:
-        """The inputs on the device, a part of them at a time if they are on the disk."""
+        """Yields the inputs on the device, in chunks if they are on disk."""
         for part in examples.inputs.split(rows_at_once(examples.rows.matrix)):
             yield part.to(self.device)
 
     def _metric(self, network: Network, examples: Examples) -> float:
-        """Infinite if the network has diverged, and NaN if the rows do not determine it."""
+        """Returns the metric: infinity if the network has diverged, or NaN if undefined."""
         score = np.concatenate([scores_of(network, part) for part in self._parts(examples)])
         if not np.isfinite(score).all():
             return np.inf
@@ -170,30 +169,30 @@ class Epochs:
 
 
 class Choices(Epochs):
-    """Trains two towers with the labels as chosen items: all others of a batch count as refused.
+    """Trains a two-tower network with in-batch negatives. Labels identify the chosen items.
 
-    Popular items are in many batches, and would be refused most often. The logarithm of an item's
-    share in all choices is therefore taken from its scores. The towers are measured on the items of
-    the validation rows, which tells good epochs from bad ones.
+    Popular items appear as negatives most often, so each item's log frequency is subtracted from
+    its scores (logQ correction). Validation ranks only the items in the validation rows, which is
+    enough to compare epochs.
     """
 
     __slots__ = ()
 
     def _label(self, network: Network, label: Floats) -> torch.Tensor:
-        """The number of each row's item, and the logarithm of its share."""
+        """Returns each row's item index and that item's log frequency."""
         _, item, count = np.unique(label, return_inverse=True, return_counts=True)
         return torch.from_numpy(np.column_stack([item, np.log(count[item] / len(label))]))
 
     def _loss(
-        self, network: Network, lesson: _Lesson, batch: torch.Tensor, share: torch.Tensor
+        self, network: Network, tensors: _Lesson, batch: torch.Tensor, shard: torch.Tensor
     ) -> torch.Tensor:
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
-            query, item = network.vectors(lesson.inputs[batch].to(self.device))
-        chosen, popularity = lesson.label[batch].to(self.device).T
+            query, item = network.vectors(tensors.inputs[batch].to(self.device))
+        chosen, popularity = tensors.label[batch].to(self.device).T
         score = network.log_scale.exp() * query.float() @ item.float().T - popularity.float()
         others = torch.eye(len(batch), device=self.device) == 0
         score = score.masked_fill((chosen[:, None] == chosen) & others, -torch.inf)
-        rows = torch.isin(batch, share).to(self.device).nonzero().squeeze(1)
+        rows = torch.isin(batch, shard).to(self.device).nonzero().squeeze(1)
         return functional.cross_entropy(score[rows], rows)
 
     def _metric(self, network: Network, examples: Examples) -> float:
@@ -214,7 +213,7 @@ class Choices(Epochs):
 
 @dataclass(slots=True, eq=False)
 class _Run:
-    """The state of a training: the tensors of the best epoch, and the metric of every epoch."""
+    """Training state: the best epoch's tensors and every epoch's metric."""
 
     metric: str
     network: Network
@@ -223,7 +222,7 @@ class _Run:
     best: Tensors = field(default_factory=dict)
 
     def add(self, value: float) -> None:
-        """Adds an epoch, and takes over its tensors if no earlier one was as good."""
+        """Records an epoch's metric, and copies its tensors if it is the best so far."""
         self.curve.append(value)
         if best_round(self.curve, self.metric) == len(self.curve) - 1:
             self.best = {name: tensor.clone() for name, tensor in _learnt(self.network).items()}
@@ -233,15 +232,15 @@ class _Run:
         return is_over(Checkpoint(b"", len(self.curve), {self.metric: tuple(self.curve)}), job)
 
     def checkpoint(self) -> Checkpoint:
-        """Everything that a later run needs to go on."""
+        """Returns a checkpoint with all the state needed to resume."""
         tensors = {_BEST + name: tensor for name, tensor in self.best.items()}
         tensors |= {_NOW + name: tensor for name, tensor in _learnt(self.network).items()}
-        for place, parts in self.optimizer.state_dict()["state"].items():
-            tensors |= {f"{_OPTIMIZER}{place}.{name}": tensor for name, tensor in parts.items()}
+        for index, parts in self.optimizer.state_dict()["state"].items():
+            tensors |= {f"{_OPTIMIZER}{index}.{name}": tensor for name, tensor in parts.items()}
         return Checkpoint(save(tensors), len(self.curve), {self.metric: tuple(self.curve)})
 
     def restore(self, start: Checkpoint) -> None:
-        """Goes on from a checkpoint, unless it is empty."""
+        """Resumes from a checkpoint, unless it is empty."""
         if not start.model:
             return
         self.curve = list(start.curve[self.metric])
@@ -249,72 +248,74 @@ class _Run:
         self.network.load_state_dict(tensors_of(start, _NOW), strict=False)
         state: dict[int, Tensors] = {}
         for name, tensor in tensors_of(start, _OPTIMIZER).items():
-            place, _, part = name.partition(".")
-            state.setdefault(int(place), {})[part] = tensor
+            index, _, part = name.partition(".")
+            state.setdefault(int(index), {})[part] = tensor
         self.optimizer.load_state_dict({**self.optimizer.state_dict(), "state": state})
 
 
-def tensors_of(checkpoint: Checkpoint, kind: str = _BEST) -> Tensors:
-    """Some tensors of a checkpoint, by default what the best epoch learnt."""
+def tensors_of(checkpoint: Checkpoint, prefix: str = _BEST) -> Tensors:
+    """Returns the checkpoint's tensors with a given prefix, by default the best epoch's."""
     tensors = load(checkpoint.model)
-    return {name[len(kind) :]: t for name, t in tensors.items() if name.startswith(kind)}
+    return {name[len(prefix) :]: t for name, t in tensors.items() if name.startswith(prefix)}
 
 
 def scores_of(network: Network, inputs: torch.Tensor) -> Floats:
-    """The network's answers as float64."""
+    """Returns the network's predictions as float64."""
     with torch.inference_mode():
         return np.asarray(network(inputs).cpu().numpy(), dtype=np.float64)
 
 
 def _learnt(network: Network) -> Tensors:
-    """The tensors that the training sets, in contrast to pretrained ones that stay as they are."""
-    fixed = {name for name, part in network.named_parameters() if not part.requires_grad}
-    return {name: t for name, t in network.state_dict().items() if name not in fixed}
+    """Returns the network's state dict without frozen parameters."""
+    frozen = {name for name, param in network.named_parameters() if not param.requires_grad}
+    return {name: t for name, t in network.state_dict().items() if name not in frozen}
 
 
 def _batches(rows: int, group: torch.Tensor | None, size: int) -> Sequence[torch.Tensor]:
-    """The places of the rows in random order, in parts that keep ranked groups whole."""
+    """Returns shuffled batches of row indices, without splitting ranking groups."""
     if group is None:
         return list(torch.randperm(rows).split(size))
-    turn = torch.randperm(int(group.max()) + 1)[group]
-    order = torch.argsort(turn, stable=True)
-    first = torch.searchsorted(turn[order], turn[order])
-    _, sizes = torch.unique_consecutive(first // size, return_counts=True)
+    group_rank = torch.randperm(int(group.max()) + 1)[group]
+    order = torch.argsort(group_rank, stable=True)
+    group_start = torch.searchsorted(group_rank[order], group_rank[order])
+    _, sizes = torch.unique_consecutive(group_start // size, return_counts=True)
     return list(order.split(sizes.tolist()))
 
 
 def _worker() -> tuple[int, int]:
-    """The number of this worker, and of all."""
+    """Returns this worker's rank and the world size."""
     if not distributed.is_initialized():
         return 0, 1
     return distributed.get_rank(), distributed.get_world_size()
 
 
 def _share(batch: torch.Tensor, group: torch.Tensor | None) -> torch.Tensor:
-    """This worker's part of a batch, with ranked groups whole."""
+    """Returns this worker's shard of a batch, without splitting ranking groups."""
     rank, workers = _worker()
     return batch[rank::workers] if group is None else batch[group[batch] % workers == rank]
 
 
-def _weight(share: torch.Tensor, batch: torch.Tensor, group: torch.Tensor | None) -> float:
-    """The share of a worker's mean loss in that of the batch; it is a mean over ranked groups."""
+def _weight(shard: torch.Tensor, batch: torch.Tensor, group: torch.Tensor | None) -> float:
+    """Returns a shard's weight in the batch loss: its fraction of the rows or ranking groups."""
     if group is None:
-        return len(share) / len(batch)
-    return len(group[share].unique()) / len(group[batch].unique())
+        return len(shard) / len(batch)
+    return len(group[shard].unique()) / len(group[batch].unique())
 
 
 def _add_up(network: Network) -> None:
     """Adds up the gradients of all workers."""
     if _worker()[1] == 1:
         return
-    for part in network.parameters():
-        if part.requires_grad:
-            part.grad = torch.zeros_like(part) if part.grad is None else part.grad
-            distributed.all_reduce(part.grad)
+    for parameter in network.parameters():
+        if parameter.requires_grad:
+            parameter.grad = (
+                torch.zeros_like(parameter) if parameter.grad is None else parameter.grad
+            )
+            distributed.all_reduce(parameter.grad)
 
 
 def _loss_of(answer: Answer) -> Loss:
-    """The loss of raw outputs for this answer; numeric labels are standardized."""
+    """Returns the loss function for an output kind. Numeric labels must be standardized."""
     if answer.kind == "probability":
         return lambda raw, label, _: functional.binary_cross_entropy_with_logits(raw, label)
     if answer.kind == "classes":
@@ -330,24 +331,24 @@ def _pinball(answer: Answer) -> Loss:
     quantiles = torch.from_numpy(levels(answer)).float()
 
     def loss(raw: torch.Tensor, label: torch.Tensor, _: torch.Tensor | None) -> torch.Tensor:
-        missed = label.unsqueeze(1) - raw.reshape(len(label), -1)
-        level = quantiles.to(missed.device)
-        return torch.maximum(level * missed, (level - 1) * missed).mean()
+        residual = label.unsqueeze(1) - raw.reshape(len(label), -1)
+        level = quantiles.to(residual.device)
+        return torch.maximum(level * residual, (level - 1) * residual).mean()
 
     return loss
 
 
 def _listwise(raw: torch.Tensor, label: torch.Tensor, group: torch.Tensor | None) -> torch.Tensor:
-    """The cross entropy between the shares of the gains and of the scores in each group (ListNet).
+    """Computes the ListNet loss: cross entropy between each group's gains and softmax scores.
 
-    Gains are those of NDCG, 2^label - 1. A group without any has no order to learn.
+    Gains are 2^label - 1, as in NDCG. A group with no gain adds no loss.
     """
-    _, place = torch.unique(group, return_inverse=True)
-    none = raw.new_zeros(int(place.max()) + 1)
-    highest = none.scatter_reduce(0, place, raw.detach(), "amax", include_self=False)
-    centered = raw - highest[place]
-    total = none.scatter_add(0, place, centered.exp())
+    _, index = torch.unique(group, return_inverse=True)
+    zeros = raw.new_zeros(int(index.max()) + 1)
+    highest = zeros.scatter_reduce(0, index, raw.detach(), "amax", include_self=False)
+    centered = raw - highest[index]
+    total = zeros.scatter_add(0, index, centered.exp())
     gain = torch.exp2(label) - 1
-    gains = none.scatter_add(0, place, gain)
-    share = gain / gains.clamp(min=1e-9)[place]
-    return -(share * (centered - total[place].log())).sum() / len(none)
+    gains = zeros.scatter_add(0, index, gain)
+    target = gain / gains.clamp(min=1e-9)[index]
+    return -(target * (centered - total[index].log())).sum() / len(zeros)

@@ -1,4 +1,4 @@
-"""Makes a model of a file from elsewhere, so that it is evaluated like any other."""
+"""Imports an externally trained model file, so that it can be evaluated like any other model."""
 
 from __future__ import annotations
 
@@ -49,17 +49,17 @@ from tondo.training.trainers.port import FittedModel
 
 MEDIAN = "median"
 _ROUNDING_SHARE = 0.001
-"""The share of rows that rounding to float32 may move across a split, as it does by chance."""
+"""The tolerated fraction of rows that float32 rounding moves across a split by chance."""
 _COMPARED_ROWS = 200
 _MISSING_TEXTS = ("nan", "None", "<NA>")
-"""What skl2onnx calls the category of missing texts."""
+"""The category names that skl2onnx uses for missing strings."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ImportOptions:
-    """What the importer says about a model.
+    """Options for importing a model.
 
-    ``fill`` is a number, or "median" of the training rows, that takes the place of missing values.
+    ``fill`` replaces missing values. It is a number, or "median" for the training median.
     """
 
     fill: str = ""
@@ -70,7 +70,7 @@ class ImportOptions:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Reading:
-    """How a file reads the family's columns, and remarks about it."""
+    """The input columns, metadata and remarks extracted from a model file."""
 
     columns: tuple[MatrixColumn, ...]
     remarks: Sequence[str] = ()
@@ -93,14 +93,15 @@ def file_model(
     classes: Sequence[Any] = (),
     load: Callable[[Path, Expected], GivenModel] = take_in,
 ) -> FittedModel:
-    """The model of a file that ``inputs_of`` has checked, whose inputs are the dataset's columns.
+    """Imports a model file whose inputs are the dataset's columns.
 
-    ``classes`` are the model's, if it comes from an estimator that names them. Raises BadInput if
-    it does not fit the family, and DamagedData if it is damaged.
+    Check the file with ``inputs_of`` first. ``classes`` are the source estimator's classes, if
+    known. Raises BadInput if the model does not match the family, or DamagedData if the file is
+    corrupt.
     """
     kind, answer, rows = KINDS[file.suffix.lower()], dataset.answer, family_rows(dataset)
-    reading = _READERS[kind](file, dataset, rows)
-    columns = reading.columns
+    info = _READERS[kind](file, dataset, rows)
+    columns = info.columns
     order = "" if options.logged.columns else _order_remark(file, dataset)
     outputs: Sequence[str] = ()
     if kind == "onnx":
@@ -113,16 +114,16 @@ def file_model(
     if kind == "torch":
         match = _without_reordering(match, answer)
     prepare = compile_table(dataset.plan, columns)
-    how = options.fill or (MEDIAN if kind == "onnx" else "")
+    strategy = options.fill or (MEDIAN if kind == "onnx" else "")
     expected = Expected(
         columns=len(input_names(columns)),
         answer=answer,
-        fill=_fill(how, prepare(dataset.train.table), reading) if how else None,
-        fills_as_needed=how != options.fill,
+        fill=_fill(strategy, prepare(dataset.train.table), info) if strategy else None,
+        fills_as_needed=strategy != options.fill,
         categories=category_sizes(columns),
         classes=match.indexes if match else (),
         has_classes=bool(classes),
-        missing_texts=reading.missing_texts,
+        missing_texts=info.missing_texts,
         rounds=options.logged.rounds,
         outputs=outputs,
     )
@@ -131,22 +132,22 @@ def file_model(
     scores = _scores(model, answer, matrix)
     _check_independence(model, answer, matrix[:: max(1, len(matrix) // _COMPARED_ROWS)])
     if len(outputs) == 1 and match and not (classes or match.is_chosen or answer.names):
-        hint = "To serve one minus this output, pass --positive-class 0; to serve it as it is, 1."
+        hint = "To serve one minus this output, pass --positive-class 0; otherwise pass 1."
         check_positive_output(outputs[0], options.outputs, scores, labels, hint)
-    remarks = [order, *reading.remarks, confirm_match(match, answer, scores, labels)]
+    remarks = [order, *info.remarks, confirm_match(match, answer, scores, labels)]
     if kind in ("lightgbm", "xgboost"):
         remarks += [
             unknown_categories_remark(c, c.categories, rows) for c in columns if c.categories
         ]
     if len(outputs) > 1 and match:
         outputs = [outputs[index] for index in match.indexes]
-    if not options.logged.outputs:  # those of a signature are matched afterwards
+    if not options.logged.outputs:  # signature outputs are matched later
         remarks.append(outputs_remark(outputs, answer))
-    if not reading.levels:
+    if not info.levels:
         remarks.append(levels_remark(options.logged.outputs or outputs, answer))
-    if reading.best_round is not None and expected.rounds is None:
+    if info.best_round is not None and expected.rounds is None:
         remarks.append(
-            f"it stopped early, and predicts with the rounds up to {reading.best_round}; "
+            f"the model stopped early and predicts with the rounds up to {info.best_round}; "
             "to use all rounds, as Booster.predict does, save it with joblib"
         )
     if kind == "onnx":
@@ -174,10 +175,10 @@ def _order_remark(file: Path, dataset: Dataset) -> str:
 
 
 def median_remark(model: str, needed: Collection[str]) -> str:
-    """Says in which columns medians replace missing numbers; "" if in none."""
+    """Returns a remark listing the median-imputed columns, or "" if there are none."""
     remark = (
-        f"{model} has no answer without {', '.join(needed)}: where a number is missing, the median "
-        "of the training rows takes its place"
+        f"{model} cannot predict without {', '.join(needed)}: missing values are replaced with "
+        "the median of the training rows"
     )
     return remark if needed else ""
 
@@ -210,13 +211,13 @@ def _check_independence(model: GivenModel, answer: Answer, rows: Matrix) -> None
         except BadInput as error:
             raise BadInput(
                 error.what,
-                "Export it in evaluation mode, with constants in place of statistics of the batch, "
+                "Export it in evaluation mode, with constants instead of batch statistics, "
                 "and without dynamic quantization.",
             ) from None
 
 
 def _by_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
-    """The column of each input; a list fills several."""
+    """Returns the column for each model input. A list column spans several inputs."""
     return [column for column in columns for _ in input_names([column])]
 
 
@@ -225,10 +226,10 @@ def _typed(
 ) -> tuple[MatrixColumn, ...]:
     """The columns as numbers, except for the inputs that have categories."""
     inputs = _by_input(columns)
-    known = {inputs[index].name: values for index, values in categories.items()}
+    by_name = {inputs[index].name: values for index, values in categories.items()}
     return tuple(
-        as_categories(column, known[column.name], rows)
-        if column.name in known
+        as_categories(column, by_name[column.name], rows)
+        if column.name in by_name
         else as_numbers(column, rows)
         for column in columns
     )
@@ -239,7 +240,7 @@ def _check_count(count: int, columns: Sequence[MatrixColumn]) -> None:
     if count != len(names):
         raise BadInput(
             f"the model reads {count} columns, not the {len(names)} of the family: {listed(names)}",
-            "Declare the columns that it reads as columns= in model.py, in its order.",
+            "Declare the model's inputs, in order, with columns= in model.py.",
         )
 
 
@@ -250,7 +251,7 @@ def check_levels(levels: Sequence[float], answer: Answer) -> None:
         raise BadInput(
             f"the model predicts the quantiles {listed(f'{level:g}' for level in levels)}, but "
             f"the family has {listed(answer.names)}",
-            "Set quantiles= in model.py to those of the model.",
+            "Set quantiles= in model.py to match the model.",
         )
 
 
@@ -289,7 +290,7 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
 
 
 def _crosses(values: Floats, thresholds: Floats) -> Any:
-    """Which values are above a threshold, but not when both are rounded to float32."""
+    """Returns a mask of the values that float32 rounding moves across a threshold."""
     with np.errstate(over="ignore"):
         rounded = np.searchsorted(thresholds.astype(np.float32), values.astype(np.float32))
     return rounded != np.searchsorted(thresholds, values)
@@ -300,14 +301,14 @@ def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
 
 
 def _rounding_remark(differs: Any, names: Sequence[str]) -> str:
-    """A remark on the rows that float32 changes. Raises BadInput if that is more than chance."""
+    """Reports how many rows float32 rounding affects. Raises BadInput if there are too many."""
     count = int(differs.sum())
     if count > max(1, _ROUNDING_SHARE * len(differs)):
         raise _too_precise(names)
-    what = (
+    remark = (
         f"rounding its inputs to float32 can change the scores of {count} of {len(differs):,} rows"
     )
-    return what if count else ""
+    return remark if count else ""
 
 
 def _too_precise(names: Sequence[str]) -> BadInput:
@@ -324,47 +325,47 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     content, family = file.read_bytes(), _by_input(dataset.columns)
     inputs = input_columns(content, len(family))
     _check_count(len(inputs), dataset.columns)
-    whole = [index for index, each in enumerate(inputs) if each.is_whole]
+    integer_inputs = [index for index, spec in enumerate(inputs) if spec.is_whole]
     columns, missing, remarks = {}, {}, []
-    for each, column in zip(inputs, family, strict=True):
-        if each.is_float32:
+    for spec, column in zip(inputs, family, strict=True):
+        if spec.is_float32:
             columns[column.name] = as_numbers(column, rows)
             continue
-        if each.texts is None:
+        if spec.texts is None:
             if column.name not in columns:  # a list fills several inputs
                 columns[column.name] = as_type(
-                    column, each.dtype, rows, via="float32", allows_rounding=bool(each.read_as)
+                    column, spec.dtype, rows, via="float32", allows_rounding=bool(spec.read_as)
                 )
             continue
         present = set(rows.distinct(column))
-        names = [name for name in _MISSING_TEXTS if name in each.texts and name not in present]
-        converted = as_categories(column, each.texts, rows)
+        names = [name for name in _MISSING_TEXTS if name in spec.texts and name not in present]
+        converted = as_categories(column, spec.texts, rows)
         columns[column.name] = replace(
-            converted, categories=(*(converted.categories or ()), each.categories[-1])
+            converted, categories=(*(converted.categories or ()), spec.categories[-1])
         )
-        if len(each.texts) > 1:  # a comparison with one text is a flag, which may well be rare
+        if len(spec.texts) > 1:  # a comparison with one string is a flag, which may well be rare
             remarks.append(unknown_categories_remark(converted, converted.categories or (), rows))
         if names:
-            missing[each.name] = names[0]
-            remarks.append(f"a missing {each.name} is read as its category {names[0]!r}")
-        elif "" in each.texts and fills_empty_texts(content):
-            remarks.append(f"a missing {each.name} is read as an empty text")
-        elif "" in each.texts:
-            missing[each.name] = UNSEEN
+            missing[spec.name] = names[0]
+            remarks.append(f"a missing {spec.name} is read as its category {names[0]!r}")
+        elif "" in spec.texts and fills_empty_texts(content):
+            remarks.append(f"a missing {spec.name} is read as an empty string")
+        elif "" in spec.texts:
+            missing[spec.name] = UNSEEN
     for dtype, digits in (("float16", "three"), ("float64", "seven")):
-        if names := [each.name for each in inputs if each.texts is None and each.dtype == dtype]:
+        if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == dtype]:
             remarks.append(
                 f"its {dtype} inputs are rounded to about {digits} digits: {listed(names)}"
             )
-    if names := [each.name for each in inputs if each.read_as == "float64"]:
+    if names := [spec.name for spec in inputs if spec.read_as == "float64"]:
         remarks.append(f"integers beyond 2**24 are rounded to about seven digits: {listed(names)}")
-    return _Reading(tuple(columns.values()), remarks, missing, whole)
+    return _Reading(tuple(columns.values()), remarks, missing, integer_inputs)
 
 
 def _check_onnx_precision(
     file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], expected: Expected
 ) -> str:
-    """Compares a model of doubles or integers on the family's rows as they are, and in float32."""
+    """Compares an ONNX model's scores on exact and float32 inputs, and returns a remark."""
     from tondo.training.package.onnx_inputs import input_columns, with_one_input
     from tondo.training.package.onnx_models import with_scores_last
 
@@ -375,14 +376,14 @@ def _check_onnx_precision(
     with np.errstate(over="ignore"):
         rounded = exact.astype(np.float32).astype(np.float64)
     is_changed = ((rounded != exact) & ~np.isnan(exact)).any(axis=0)
-    names = [each.name for each, is_so in zip(inputs, is_changed, strict=True) if is_so]
+    names = [each.name for each, changed in zip(inputs, is_changed, strict=True) if changed]
     names = [each.name for each in inputs if each.name in names and not each.is_float32]
     if not names:
         return ""
     joined = with_one_input(content, expected.columns, expected.missing_texts, is_exact=True)
     model = GivenModel("onnx", with_scores_last(joined, dataset.answer, expected.outputs))
-    right, served = (_scores(model, dataset.answer, matrix) for matrix in (exact, rounded))
-    differs = np.abs(right - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(right))
+    baseline, served = (_scores(model, dataset.answer, matrix) for matrix in (exact, rounded))
+    differs = np.abs(baseline - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(baseline))
     return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)
 
 
@@ -412,25 +413,25 @@ def _check_fill(value: float, column: MatrixColumn) -> None:
         raise BadInput(
             f"--fill {value:g} does not fit {column.name}, which the model reads as "
             f"{column.conversion.dtype}",
-            "Write --fill median, or --fill 0.",
+            "Pass --fill median or --fill 0.",
         ) from None
 
 
-def _fill(fill: str, rows: Matrix, reading: _Reading) -> tuple[float, ...]:
-    """The value for each input in the place of missing ones; 0 for the median of none."""
+def _fill(fill: str, rows: Matrix, info: _Reading) -> tuple[float, ...]:
+    """Returns each input's fill value. The median of an all-missing column is 0."""
     if fill == MEDIAN:
-        known = (column[~np.isnan(column)] for column in rows.T)
-        values = [float(np.median(each)) if each.size else 0.0 for each in known]
+        observed = (column[~np.isnan(column)] for column in rows.T)
+        values = [float(np.median(each)) if each.size else 0.0 for each in observed]
     else:
         try:
             values = np.asarray_chkfinite([float(fill)] * rows.shape[1]).tolist()
         except ValueError:
-            what = f"--fill={fill} is neither a number nor median"
-            raise BadInput(what, "Write --fill median, or --fill 0.") from None
-        for column in reading.columns:
+            message = f"--fill={fill} is neither a number nor median"
+            raise BadInput(message, "Pass --fill median or --fill 0.") from None
+        for column in info.columns:
             _check_fill(float(fill), column)
-    for index in reading.whole_numbers:
+    for index in info.whole_numbers:
         values[index] = float(np.trunc(values[index]))
-    # A missing text has the code after the last category.
-    sizes = category_sizes(reading.columns)
+    # A missing string has the code after the last category.
+    sizes = category_sizes(info.columns)
     return tuple(float(size) or value for size, value in zip(sizes, values, strict=True))

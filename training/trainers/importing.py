@@ -1,4 +1,4 @@
-"""Makes a model of any imported file, and matches the outputs that it names with the family."""
+"""Imports a model file of any supported format and matches its outputs to the family's."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tondo.training.trainers.port import FittedModel
 
 
 def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> FittedModel:
-    """The model of a file. Raises BadInput or DamagedData if it does not fit the family."""
+    """Imports a model file. Raises BadInput or DamagedData if it does not match the family."""
     if file.suffix == ARCHIVE:
         fitted = model_in(file, dataset, options)
         return with_named_columns(
@@ -31,16 +31,16 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
     names = () if are_numbered(options.logged.outputs) else options.logged.outputs
     is_onnx, has_classes = file.suffix.lower() == ".onnx", answer.kind in ("probability", "classes")
     if is_onnx and _has_several_outputs(file):
-        names = ()  # the graph has a name for each
+        names = ()  # the graph names its own outputs
     if options.outputs.chosen and not is_onnx and (has_classes or not names):
         hint = " Choose classes with --positive-class or --classes." if has_classes else ""
-        what = f"{file.name} has no outputs to choose from"
-        raise BadInput(what, f"Leave out --model-output.{hint}")
+        message = f"{file.name} has no outputs to choose from"
+        raise BadInput(message, f"Remove --model-output.{hint}")
     if not (indexes := signed_order(names, answer, options.outputs)):
         return load(file, dataset, replace(options, logged=replace(options.logged, outputs=())))
     classes = replace(options.classes, signed=indexes if len(names) > 1 else ())
     fitted = load(file, dataset, replace(options, classes=classes, outputs=OutputOptions()))
-    if has_classes:  # the model's own classes come first
+    if has_classes:  # the model's own classes take precedence
         return fitted
     if answer.kind == "values":
         fitted = with_targets_in_order(fitted, indexes)

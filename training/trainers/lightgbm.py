@@ -39,7 +39,7 @@ _OBJECTIVES = {
     "quantiles": "quantile",
     "ranking": "lambdarank",
 }
-"""LightGBM's name of what each kind of answer learns."""
+"""The LightGBM objective for each output kind."""
 _UNKNOWN = "Unknown parameter: "
 _UNSAMPLED = frozenset(
     {
@@ -48,7 +48,7 @@ _UNSAMPLED = frozenset(
         *("lambda_l1", "reg_alpha", "lambda_l2", "reg_lambda", "min_gain_to_split", "cat_smooth"),
     }
 )
-"""Parameters with which nothing is drawn at random. Any other may do so."""
+"""Parameters that never cause random sampling. Any other parameter might."""
 _NOT_TRIED = frozenset(
     {
         *("objective", "monotone_constraints", "mc", "monotone_constraint"),
@@ -56,24 +56,24 @@ _NOT_TRIED = frozenset(
         *("max_bin_by_feature", "interaction_constraints"),
     }
 )
-"""Parameters that depend on the columns and the labels, which a trial does not have."""
+"""Parameters that depend on the real columns or labels, so a dry run cannot check them."""
 _BOOSTING, _OTHER_BOOSTING = ("boosting", "boosting_type", "boost"), ("dart", "rf", "random_forest")
 
 
 class LightGBMTrainer(ResumableTrainer):
-    """Trains with LightGBM. A worker learns from its share of the rows, and measures on all.
+    """Trains with LightGBM. Each worker trains on its shard and uses all validation rows.
 
-    Of rows on the disk, LightGBM keeps only the bins in memory, about a byte for each value.
+    For on-disk data, only the bins are held in memory, about one byte per value.
     """
 
     def load_rows(
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
         parameters = _parameters(job, 0)
-        lesson = loaded(job, forgetful(read(job.train, shard, shards), job.categories))
-        train = _dataset(job, lesson, parameters)
+        train_rows = loaded(job, forgetful(read(job.train, shard, shards), job.categories))
+        train = _dataset(job, train_rows, parameters)
         validate = _dataset(job, loaded(job, read(job.validate, 0, 1)), parameters, train)
-        return LoadedRows(train, validate, is_on_disk(lesson.matrix))
+        return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
 
     def train(
         self,
@@ -93,8 +93,8 @@ class LightGBMTrainer(ResumableTrainer):
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
         curve = last.curve[job.metric]
-        is_cut = job.early_stopping and not _is_indivisible(job)
-        best = best_round(curve, job.metric) if is_cut else len(curve) - 1
+        truncate = job.early_stopping and not _is_indivisible(job)
+        best = best_round(curve, job.metric) if truncate else len(curve) - 1
         booster = lightgbm.Booster(model_str=last.model.decode())
         return FittedModel(
             model=_without_parameters(booster.model_to_string(num_iteration=best + 1)),
@@ -108,7 +108,7 @@ class LightGBMTrainer(ResumableTrainer):
 
 
 def _trained(rows: LoadedRows, job: TrainingJob, steps: _Steps) -> Checkpoint:
-    """The last checkpoint of a block of rounds, or of all that remain if nothing is sampled."""
+    """Trains a block of rounds (all remaining ones without sampling); returns the checkpoint."""
     start = steps.last
     left, block = job.rounds - start.rounds, job.report_every - start.rounds % job.report_every
     lightgbm.train(
@@ -125,7 +125,7 @@ def _trained(rows: LoadedRows, job: TrainingJob, steps: _Steps) -> Checkpoint:
 
 
 class _Steps:
-    """Follows a training round by round, and ends it in time."""
+    """A LightGBM callback that records metrics, saves checkpoints and stops training."""
 
     def __init__(
         self,
@@ -152,16 +152,16 @@ class _Steps:
 
 
 def _samples(job: TrainingJob) -> bool:
-    """Whether the training may draw random numbers, whose state LightGBM cannot save.
+    """Whether to train in blocks, because LightGBM cannot save its random state.
 
-    Several workers draw on, because they can connect only once.
+    Distributed runs never use blocks, because their workers can connect only once.
     """
     is_alone = "machines" not in job.parameters
     return is_alone and not _is_indivisible(job) and not job.parameters.keys() <= _UNSAMPLED
 
 
 def _is_indivisible(job: TrainingJob) -> bool:
-    """Whether every tree depends on all others, so that a training has to begin anew."""
+    """Whether the trees depend on each other, so that an interrupted run must start over."""
     return any(job.parameters.get(name) in _OTHER_BOOSTING for name in _BOOSTING)
 
 
@@ -175,19 +175,19 @@ def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     answer = job.answer
     if answer.kind == "quantiles" and not answer.is_single:
         raise TrainingError(
-            f"{job.name}: LightGBM learns one quantile, not {', '.join(answer.names)}",
+            f"{job.name}: LightGBM supports only one quantile, not {', '.join(answer.names)}",
             "Use framework='xgboost', or set one level, such as quantiles=(0.9,).",
         )
     if answer.kind not in _OBJECTIVES or (len(answer.names) > 1) != (answer.kind == "classes"):
         raise TrainingError(
-            f"{job.name}: LightGBM does not learn {answer.kind} of several numbers",
-            "Use framework='xgboost', or a model for each number.",
+            f"{job.name}: LightGBM does not support {answer.kind} with multiple outputs",
+            "Use framework='xgboost', or train one model per output.",
         )
     fixed: dict[str, Any] = {
         "num_threads": job.threads,
         "seed": job.seed + first_round if _samples(job) else job.seed,
         "deterministic": True,
-        "force_row_wise": True,  # else a measurement of speed would decide about the result
+        "force_row_wise": True,  # otherwise a timing test would affect the result
         "metric": "None",
         "verbosity": 0,
     }
@@ -195,14 +195,14 @@ def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
         fixed["num_class"] = len(answer.names)
     if answer.kind == "quantiles":
         fixed["alpha"] = float(answer.names[0])
-    chosen = dict(job.parameters)
-    if chosen.get("objective") == KINDS[answer.kind].objective:  # the default, by XGBoost's name
-        del chosen["objective"]
-    return {"objective": _OBJECTIVES[answer.kind], **chosen, **fixed}
+    overrides = dict(job.parameters)
+    if overrides.get("objective") == KINDS[answer.kind].objective:  # the default, by XGBoost's name
+        del overrides["objective"]
+    return {"objective": _OBJECTIVES[answer.kind], **overrides, **fixed}
 
 
 def _dataset(
-    job: TrainingJob, rows: Rows, parameters: Mapping[str, Any], like: Any = None
+    job: TrainingJob, rows: Rows, parameters: Mapping[str, Any], reference: Any = None
 ) -> lightgbm.Dataset:
     rows = by_group(rows)
     return lightgbm.Dataset(
@@ -210,15 +210,15 @@ def _dataset(
         label=rows.label,
         weight=rows.weight,
         group=None if rows.group is None else np.unique(rows.group, return_counts=True)[1],
-        reference=like,
-        categorical_feature=[place for place, size in enumerate(job.categories) if size],
+        reference=reference,
+        categorical_feature=[index for index, size in enumerate(job.categories) if size],
         params=dict(parameters),
-        free_raw_data=not _samples(job),  # every block predicts them anew
+        free_raw_data=not _samples(job),  # each block predicts the raw rows again
     )
 
 
 def _measured(job: TrainingJob) -> Callable[[Any, lightgbm.Dataset], tuple[str, float, bool]]:
-    """Measures each round as the evaluation will do."""
+    """Returns a LightGBM metric function that matches the evaluation step's metric."""
     formula = MEASURES[job.answer.kind][job.metric]
 
     def measure(scores: Any, rows: lightgbm.Dataset) -> tuple[str, float, bool]:
@@ -230,7 +230,7 @@ def _measured(job: TrainingJob) -> Callable[[Any, lightgbm.Dataset], tuple[str, 
         if value is None or not np.isfinite(value):
             raise TrainingError(
                 f"{job.name}: {job.metric} cannot be measured on the validation rows",
-                "Check that they have labels of every class, and no infinite values.",
+                "Check that the validation rows include every class and no infinite values.",
             )
         return job.metric, value, job.metric in RISING
 
@@ -238,16 +238,16 @@ def _measured(job: TrainingJob) -> Callable[[Any, lightgbm.Dataset], tuple[str, 
 
 
 def try_parameters(text: str) -> bytes:
-    """Trains for a round with parameters (JSON). Raises TrainingError for a bad one.
+    """Validates JSON parameters by training one round. Raises TrainingError if invalid.
 
     Call it in a child process.
     """
-    tried = {name: value for name, value in orjson.loads(text).items() if name not in _NOT_TRIED}
+    params = {name: value for name, value in orjson.loads(text).items() if name not in _NOT_TRIED}
     matrix = np.arange(400.0).reshape(200, 2)
-    rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=tried)
+    rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=params)
     with _warnings_as_errors():
         try:
-            lightgbm.train({**tried, "num_threads": 1, "verbosity": 0}, rows, 1)
+            lightgbm.train({**params, "num_threads": 1, "verbosity": 0}, rows, 1)
         except (TypeError, ValueError) as error:  # its Python code reads some parameters itself
             raise lightgbm.basic.LightGBMError(error) from None
     return b""
@@ -256,23 +256,23 @@ def try_parameters(text: str) -> bytes:
 @contextmanager
 def _warnings_as_errors(name: str = "") -> Iterator[None]:
     """Raises TrainingError if LightGBM fails, or warns that it ignores a parameter."""
-    caught, about = _Caught(), f"{name}: " if name else ""
-    lightgbm.register_logger(caught)
+    logger, prefix = _Caught(), f"{name}: " if name else ""
+    lightgbm.register_logger(logger)
     try:
         yield
     except lightgbm.basic.LightGBMError as error:
-        what = f"{about}LightGBM failed: {reason(error)}"
-        raise TrainingError(what, "Check its parameters.") from None
-    if caught.unknown:
+        message = f"{prefix}LightGBM failed: {reason(error)}"
+        raise TrainingError(message, "Check the model's parameters.") from None
+    if logger.unknown:
         raise TrainingError(
-            f"{about}LightGBM has no parameter {', '.join(caught.unknown)}", "Check the spelling."
+            f"{prefix}LightGBM has no parameter {', '.join(logger.unknown)}", "Check the spelling."
         )
 
 
 class _Caught:
     """A logger that collects the names of unknown parameters.
 
-    LightGBM passes on its own warnings as information.
+    LightGBM logs its native warnings at the info level.
     """
 
     def __init__(self) -> None:

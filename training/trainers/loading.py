@@ -1,7 +1,6 @@
-"""Loads what a trainer learns from: into memory, or onto its disk if that would take too much.
+"""Loads training data into memory, or spills it to disk if it is too large.
 
-Rows on the disk are mapped into memory, where the system keeps only what is used. Their file has no
-name, so that it is gone with the process, however that ends.
+Spilled rows are memory-mapped from an unnamed file, which disappears however the process exits.
 """
 
 from __future__ import annotations
@@ -22,38 +21,38 @@ from tondo.training.package.columns import FORGOTTEN
 from tondo.training.trainers.port import TrainingJob
 
 _SHARE = 8
-"""A matrix is for the disk if it takes more than this share of the memory, as 1/n.
+"""A matrix spills to disk if it needs more than 1/n of the memory.
 
-Libraries make copies of a matrix in memory, and there are two: for training and validation.
+Libraries copy matrices in memory, and there is one each for training and validation.
 """
 _CONTAINER = Path("/sys/fs/cgroup/memory.max")
 
 
 def loaded(job: TrainingJob, parts: Iterable[Rows]) -> Rows:
-    """All rows of some parts, on the disk if they are too many for the memory of the job."""
-    most, size = (job.memory or _memory_here()) // _SHARE, 0
-    first: list[Rows] = []
+    """Concatenates parts, spilling to disk if they exceed the job's memory budget."""
+    max_bytes, size = (job.memory or _memory_here()) // _SHARE, 0
+    buffered: list[Rows] = []
     rest = iter(parts)
     for part in rest:
-        first.append(part)
+        buffered.append(part)
         size += part.matrix.nbytes
-        if size > most:
-            return _on_disk(chain(first, rest))
-    return joined(first)
+        if size > max_bytes:
+            return _on_disk(chain(buffered, rest))
+    return joined(buffered)
 
 
 def is_on_disk(matrix: Matrix) -> bool:
-    """Whether the matrix is a file on the disk."""
+    """Whether the matrix is memory-mapped from a file."""
     return isinstance(matrix, np.memmap)
 
 
 def rows_at_once(matrix: Matrix) -> int:
-    """How many rows to work on at a time: all if they are in memory, else as many as fit easily."""
+    """Returns the number of rows to process at a time: all of them, unless they are on disk."""
     return max(1, PART_VALUES // matrix.shape[1] if is_on_disk(matrix) else len(matrix))
 
 
 def by_group(rows: Rows) -> Rows:
-    """The rows with those next to each other that are ranked together."""
+    """Sorts rows so that each ranking group is contiguous."""
     if rows.group is None:
         return rows
     order, step = np.argsort(rows.group, kind="stable"), rows_at_once(rows.matrix)
@@ -62,32 +61,32 @@ def by_group(rows: Rows) -> Rows:
 
 
 def forgetful(parts: Iterable[Rows], categories: Sequence[int]) -> Iterator[Rows]:
-    """Training rows of which some lack a category that they have; always the same ones.
+    """Yields the parts with a reproducible random sample of category values set to missing.
 
-    Trees send a missing value to one side of each split. If no training row had one, that side says
-    nothing: rare, new and missing texts would get the scores of an arbitrary, often extreme,
-    category. Networks forget categories as well, but others in each epoch. ``categories`` has the
-    number of categories in each column, 0 for numbers.
+    Trees send missing values to one side of each split. Without missing values in training, that
+    side is arbitrary, so rare, new and missing strings would score like an unrelated, often
+    extreme, category. Networks also mask categories, but resample every epoch. ``categories`` holds
+    each column's category count (0 if numeric).
     """
-    places, random = np.flatnonzero(categories), np.random.default_rng(0)
+    columns, random = np.flatnonzero(categories), np.random.default_rng(0)
     for rows in parts:
-        if places.size:
+        if columns.size:
             matrix = rows.matrix.copy()
-            is_hidden = random.random((len(matrix), places.size)) < FORGOTTEN
-            matrix[:, places] = np.where(is_hidden, np.nan, matrix[:, places])
+            is_hidden = random.random((len(matrix), columns.size)) < FORGOTTEN
+            matrix[:, columns] = np.where(is_hidden, np.nan, matrix[:, columns])
             rows = replace(rows, matrix=matrix)
         yield rows
 
 
 def _on_disk(parts: Iterable[Rows]) -> Rows:
-    about = []
+    metadata = []
     try:
         with tempfile.TemporaryFile() as file:
             for part in parts:
                 file.write(np.ascontiguousarray(part.matrix).data)
-                about.append(replace(part, matrix=part.matrix[:0].copy()))
+                metadata.append(replace(part, matrix=part.matrix[:0].copy()))
             file.flush()
-            rows = joined(about)
+            rows = joined(metadata)
             shape = len(rows.label), rows.matrix.shape[1]
             return replace(rows, matrix=np.memmap(file, np.float32, "r+", shape=shape))
     except OSError as error:

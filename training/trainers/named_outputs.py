@@ -1,4 +1,4 @@
-"""Serves the outputs of a fitted model that its family names, or refuses the model."""
+"""Matches a fitted model's named outputs to the outputs that its family declares."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _IS_REBUILD = ContextVar("is_rebuild", default=False)
 
 @contextmanager
 def rebuilding() -> Iterator[None]:
-    """Refuses no class for its names, so that every registered version can be rebuilt."""
+    """Ignores output name mismatches, so that every registered version can be rebuilt."""
     token = _IS_REBUILD.set(True)
     try:
         yield
@@ -59,10 +59,11 @@ def with_named_columns(
     *,
     lacks_signature: bool = False,
 ) -> FittedModel:
-    """A model with Python code, set to serve the columns of its result that the family names.
+    """Configures a Python model to serve the result columns that the family declares.
 
-    Raises BadInput if the names contradict the family or leave a choice. Only imported models have
-    ``import_options``. If an MLflow model ``lacks_signature`` and fails, the error says so.
+    Raises BadInput if the names are ambiguous or conflict with the family. Pass ``import_options``
+    only for imported models. With ``lacks_signature``, a failed prediction is reported as a missing
+    MLflow signature.
     """
     answer = dataset.answer
     if fitted.framework != "python" or answer.kind == EMBEDDING:
@@ -89,7 +90,7 @@ def with_named_columns(
             remarks.append(position_of_parts_remark(names, answer))
         fitted = replace(fitted, remark="; ".join(filter(None, remarks)))
     elif scores is not None:
-        # The choice changes the digest, so it is only recorded where it changes the answers.
+        # The choice changes the digest, so it is only recorded if it changes predictions.
         default = default_columns(names, answer.kind, answer.names) or ()
         order = sorted if answer.kind == "quantiles" else list  # quantiles are sorted anyway
         indexes = () if order(default) == order(indexes) else indexes
@@ -101,13 +102,13 @@ def with_named_columns(
 def _sample_result(
     fitted: FittedModel, dataset: Dataset, lacks_signature: bool
 ) -> tuple[Sequence[str], Floats | None, Floats]:
-    """The names in the result for some rows, its scores if they fit the answer, and the labels."""
+    """Predicts sample rows and returns the output names, scores (None if unusable) and labels."""
     from tondo.training.package.own_code.runtime import OwnCodeRuntime
 
     validate, scores = dataset.validate, None
     rows = list(range(0, len(validate.label), max(1, len(validate.label) // _ROWS)))
     prepare = compile_value_table(dataset.plan, fitted.columns or dataset.inputs)
-    # Without the order of quantiles, for which the runtime would be wrapped.
+    # Treat quantiles as plain values, so that the runtime is not wrapped to sort them.
     answer = dataset.answer
     answer = replace(answer, kind="values") if answer.kind == "quantiles" else answer
     with TemporaryDirectory() as folder:
@@ -132,12 +133,12 @@ def _columns(
     options: OutputOptions,
     import_options: ClassOptions | None,
 ) -> Sequence[int]:
-    """The column for each part of the answer; empty if they count by position."""
+    """Returns each output's column index; empty if outputs are matched by position."""
     if import_options and (import_options.positive or import_options.classes):
         if len(names) == 1:
             raise BadInput(
-                "the model returns one number for a row, so it has no classes to choose from",
-                "Leave out --positive-class and --classes, or call it in a class for custom_model.",
+                "the model returns one number per row, so it has no classes to choose from",
+                "Remove --positive-class and --classes, or wrap the model with custom_model.",
             )
         match = match_classes(names, answer, import_options)
         return match.indexes if match else ()
@@ -160,14 +161,15 @@ def _columns(
         )
     raise BadInput(
         f"predict returned the columns {listed(names)}, but the answer has {listed(answer.names)}",
-        "Give them these names, or return an array in this order.",
+        "Rename the columns to match, or return an array in this order.",
     )
 
 
 def signed_order(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
-    """The indexes of the answer's parts among the columns of MLflow's output signature.
+    """Returns the indexes of the family's outputs in MLflow's output signature.
 
-    Empty if the signature says nothing about them. Raises BadInput if it leaves a choice.
+    The result is empty if the signature does not name them. Raises BadInput if the match is
+    ambiguous.
     """
     if not names or answer.kind == EMBEDDING or (len(names) == 1 and not answer.is_single):
         return ()
@@ -178,7 +180,7 @@ def signed_order(names: Sequence[str], answer: Answer, options: OutputOptions) -
 
 
 def with_targets_in_order(fitted: FittedModel, indexes: Sequence[int]) -> FittedModel:
-    """A model of several targets that returns them in this order. Raises BadInput if it cannot."""
+    """Reorders a multi-target model's outputs. Raises BadInput if that is not supported."""
     if list(indexes) == sorted(indexes):
         return fitted
     if fitted.framework == "onnx":
@@ -189,7 +191,7 @@ def with_targets_in_order(fitted: FittedModel, indexes: Sequence[int]) -> Fitted
         model = with_about(fitted.model, outputs=[str(index) for index in indexes])
     else:
         raise BadInput(
-            f"the model's signature has its targets in another order than the family, and those of "
+            f"the model's signature orders its targets differently from the family, and those of "
             f"a {fitted.framework} model cannot be reordered",
             "List the targets of the label in model.py in the order of the signature.",
         )

@@ -1,4 +1,4 @@
-"""What all trainers of networks have in common."""
+"""The base class and helpers for neural network trainers."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ from tondo.training.trainers.settings import settings_of
 
 
 class NetworkTrainer(ResumableTrainer):
-    """Trains a family of networks. A round of the job is an epoch.
+    """Base class for neural network trainers. One round of a job is one epoch.
 
     On a GPU (``device="cuda"``), the layers compute in bfloat16 where that is safe.
     """
 
     framework: ClassVar[str]
-    """The framework whose parameters the family has."""
+    """The framework name, which determines the accepted parameters."""
 
     def __init__(self, device: str = "cpu") -> None:
         self._device = device
@@ -61,24 +61,24 @@ class NetworkTrainer(ResumableTrainer):
 
     @abstractmethod
     def network(self, job: TrainingJob, architecture: Architecture) -> Network:
-        """The network before the training; only what the training changes may be random."""
+        """Builds the untrained network. Only trainable weights may be randomly initialized."""
 
     @abstractmethod
     def examples(self, network: Network, rows: Rows) -> Examples:
-        """The rows as the network reads them in training."""
+        """Converts rows to the network's training inputs."""
 
     def prepared(self, network: Network, job: TrainingJob, rows: Rows) -> Network:
-        """The network with what it takes from the training rows before it learns."""
+        """Initializes the network's data-dependent state, such as input scaling."""
         return network
 
     def extremes(self, network: Network, job: TrainingJob, rows: Rows) -> str:
-        """What in the training rows may be the reason that a network diverged."""
+        """Returns a hint about outliers that may have made the network diverge, or ""."""
         return ""
 
     def load_rows(
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
-        """All rows: each worker computes a part of each batch, whose rows come from anywhere."""
+        """Loads all rows on every worker, because a shuffled batch can include any row."""
         train, validate = (loaded(job, read(file, 0, 1)) for file in (job.train, job.validate))
         return LoadedRows(train, validate, is_on_disk(train.matrix))
 
@@ -100,11 +100,11 @@ class NetworkTrainer(ResumableTrainer):
                 weight_decay=settings["weight_decay"],
                 fused=True,
             )
-            kind = Choices if job.answer.kind == "retrieval" else Epochs
-            epochs = kind(job, settings["batch_size"], self._device)
+            loop_class = Choices if job.answer.kind == "retrieval" else Epochs
+            loop = loop_class(job, settings["batch_size"], self._device)
             examples = self.examples(network, train), self.examples(network, validate)
             try:
-                return epochs.train(network, optimizer, *examples, start, save, is_urgent)
+                return loop.train(network, optimizer, *examples, start, save, is_urgent)
             except Diverged as error:
                 hint = error.hint + self.extremes(network, job, train)
                 raise TrainingError(error.what, hint) from None
@@ -136,29 +136,29 @@ class NetworkTrainer(ResumableTrainer):
 
 
 def quantized(fitted: FittedModel) -> FittedModel:
-    """The same network with smaller weights. Raises BadInput if no layer is large enough."""
+    """Quantizes a network's weights to int8. Raises BadInput if no layer is large enough."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / FILES["torch"]
         path.write_bytes(fitted.model)
-        before, module = read_architecture(path), load_module(path)
+        original, module = read_architecture(path), load_module(path)
     if not with_int8(module):
         raise BadInput(
-            f"no layer of the network has {LARGE:,} weights, and smaller ones would be slower",
-            "Leave int8 out.",
+            f"no layer of the network has {LARGE:,} weights, and int8 slows down smaller layers",
+            "Remove the int8 parameter.",
         )
-    about = {"module": before.module, "arguments": dict(before.arguments)}
-    after = Architecture("int8", {"columns": before.arguments["columns"], **about})
+    inner = {"module": original.module, "arguments": dict(original.arguments)}
+    wrapper = Architecture("int8", {"columns": original.arguments["columns"], **inner})
     tensors = {f"network.{name}": part for name, part in module.state_dict().items()}
-    return replace(fitted, model=save(tensors, after.metadata()), expected=None)
+    return replace(fitted, model=save(tensors, wrapper.metadata()), expected=None)
 
 
 def device_for(gpus: float) -> str:
-    """The device for a model that asks for so many GPUs, in a process that may have none."""
+    """Returns "cuda" if GPUs are requested and available, otherwise "cpu"."""
     return "cuda" if gpus and torch.cuda.is_available() else "cpu"
 
 
 def outputs_of(answer: Answer) -> dict[str, Any]:
-    """The arguments of a Network for this answer; a single output is not mentioned."""
+    """Returns a Network's output arguments. ``outputs`` is omitted for a single output."""
     parts = {} if answer.is_single else {"outputs": len(answer.names)}
     return {"is_probability": answer.kind in ("probability", "classes"), **parts}
 
@@ -179,7 +179,7 @@ def _threads_and_seed(job: TrainingJob) -> Iterator[None]:
         # On a CPU, PyTorch has no class for this error.
         if not isinstance(error, torch.OutOfMemoryError) and "allocate memory" not in str(error):
             raise
-        what = f"{job.name}: there is not enough memory for the network"
-        raise TrainingError(what, "Lower batch_size, or choose a smaller network.") from error
+        message = f"{job.name}: not enough memory for the network"
+        raise TrainingError(message, "Lower batch_size, or choose a smaller network.") from error
     finally:
         torch.set_num_threads(threads)

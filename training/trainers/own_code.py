@@ -1,4 +1,4 @@
-"""Makes a model of a project's own class, for everything that cannot be converted to data."""
+"""Packages a custom Python class as a model, for models that cannot be converted."""
 
 from __future__ import annotations
 
@@ -38,17 +38,23 @@ def custom_model(
     time_limit: int = 10 * SECOND,
     batch_time: int = 50 * MILLISECOND,
 ) -> FittedModel:
-    """A model that answers with a class of the project, as the result of a ``train`` step.
+    """Packages a project's Python class as a model. Return the result from a ``train`` step.
 
-    ``predict(rows)`` gets a data frame with the columns of the model, and returns a number for
-    each row, or one for each part of the answer. The index and the column names of a result say
-    which row and part a number is for. No answer may depend on the other rows.
+    The class's ``predict(rows)`` takes a data frame of the model's columns and returns one number
+    per row and output. A result's index and column names identify the row and output. A prediction
+    must not depend on other rows. The class runs in a separate process, which is restarted if it
+    exceeds a limit.
 
-    Before, ``load(folder)`` gets a folder with the ``files``, whose path is absolute or relative to
-    the project. The class runs in a process of its own, which is replaced if it has more ``memory``
-    (bytes) or takes longer for an answer than ``time_limit`` (µs). Requests that wait are answered
-    together, as many as it can answer within ``batch_time`` (µs). ``requirements`` are packages
-    that it needs in other versions than the platform has, such as ``scikit-learn==1.5.2``.
+    Args:
+        kind: The model class.
+        dataset: The dataset passed to the ``train`` step.
+        files: The path of the model's files, absolute or relative to the project.
+            ``load(folder)`` receives them before the first prediction.
+        requirements: Package versions that differ from the platform's, such as
+            ``scikit-learn==1.5.2``.
+        memory: The memory limit, in bytes.
+        time_limit: The prediction timeout, in microseconds.
+        batch_time: The time budget for one batch of queued requests, in microseconds.
     """
     from tondo.training.dataset import Dataset
     from tondo.training.trainers.given import family_rows
@@ -65,33 +71,35 @@ def custom_model(
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
     if not Path(source).is_file():
         raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS)
-    own, project = import_folders(Path(source))
-    code = {file.relative_to(project).as_posix(): file for file in _code_in(own, project)}
-    loaded, packed = ({}, None) if files is None else pack(Path(files), project)
-    about = {
+    class_dir, project = import_folders(Path(source))
+    code = {file.relative_to(project).as_posix(): file for file in _code_in(class_dir, project)}
+    model_files, packed = ({}, None) if files is None else pack(Path(files), project)
+    spec = {
         "batch_time": checked_duration("custom_model", "batch_time", batch_time, least=0),
         "class": f"{Path(source).stem}:{kind.__qualname__}",
         "memory": memory,
-        "paths": list(dict.fromkeys(p.relative_to(project).as_posix() for p in (own, project))),
+        "paths": list(
+            dict.fromkeys(p.relative_to(project).as_posix() for p in (class_dir, project))
+        ),
         "requirements": list(requirements),
         "time_limit": checked_duration("custom_model", "time_limit", time_limit),
     }
     remark = rounding_remark(rounded_in_rows(dataset.inputs, family_rows(dataset)))
-    return replace(packed_code(about, dataset, code, loaded), files=packed, remark=remark)
+    return replace(packed_code(spec, dataset, code, model_files), files=packed, remark=remark)
 
 
 def packed_code(
-    about: Mapping[str, Any],
+    spec: Mapping[str, Any],
     dataset: Dataset,
     code: Mapping[str, Path],
     files: Mapping[str, Path],
 ) -> FittedModel:
-    """A model of a class; ``about`` names it and its limits. Its files are given by their names."""
-    about = {**about, "columns": kinds_of(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
+    """Archives a class spec, its code and its files (keyed by archive name) as a model."""
+    spec = {**spec, "columns": kinds_of(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
     content = {f"{CODE}/{name}": file for name, file in code.items()}
     content |= {f"{FILES}/{name}": file for name, file in files.items()}
     return FittedModel(
-        model=write_archive(about, content),
+        model=write_archive(spec, content),
         best_round=0,
         curve={},
         seconds=0.0,
@@ -101,21 +109,24 @@ def packed_code(
     )
 
 
-def _code_in(own: Path, project: Path) -> list[Path]:
+def _code_in(class_dir: Path, project: Path) -> list[Path]:
     """The Python files next to the class, and those of its project that belong to no model."""
-    places = [own, *(p for p in project.iterdir() if p.name != "models" and p.name[0] not in "._")]
-    files = {file for place in places for file in _python_files(place)}
+    paths = [
+        class_dir,
+        *(p for p in project.iterdir() if p.name != "models" and p.name[0] not in "._"),
+    ]
+    files = {file for path in paths for file in _python_files(path)}
     size = sum(file.stat().st_size for file in files)
     if size > _MOST_CODE:
         raise BadInput(
-            f"{project} has {size / 1e6:,.0f} MB of Python files, but a model may have "
-            f"{_MOST_CODE / 1e6:g}",
-            "Move what it does not need into a folder whose name begins with a dot.",
+            f"{project} has {size / 1e6:,.0f} MB of Python files, but the limit per model is "
+            f"{_MOST_CODE / 1e6:g} MB",
+            "Move files that the model does not need to a folder whose name starts with a dot.",
         )
     return sorted(files)
 
 
-def _python_files(place: Path) -> list[Path]:
-    if place.is_file():
-        return [place] if place.suffix == ".py" else []
-    return [file for file in place.rglob("*.py") if "__pycache__" not in file.parts]
+def _python_files(path: Path) -> list[Path]:
+    if path.is_file():
+        return [path] if path.suffix == ".py" else []
+    return [file for file in path.rglob("*.py") if "__pycache__" not in file.parts]

@@ -1,4 +1,4 @@
-"""A folder on this machine's disk for one process, for files that nobody else needs."""
+"""A per-process scratch folder on the local disk."""
 
 from __future__ import annotations
 
@@ -16,13 +16,14 @@ _folder: list[Path] = []
 
 
 def own_folder() -> Path:
-    """The folder for this process.
+    """Returns this process's scratch folder, creating it on first use.
 
-    Ray kills its processes, so that none can clean up: the next one does.
+    Ray kills processes before they can clean up, so this also removes folders left by dead
+    processes.
     """
     if not _folder:
-        for left in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
-            _remove_unused(left)
+        for leftover in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
+            _remove_unused(leftover)
         _folder.append(Path(tempfile.mkdtemp(prefix=_PREFIX)))
         # Held until the process ends, however that happens.
         fcntl.flock(os.open(_folder[0], os.O_RDONLY), fcntl.LOCK_SH)
@@ -30,8 +31,8 @@ def own_folder() -> Path:
 
 
 def _remove_unused(folder: Path) -> None:
-    """Removes the folder of a process that has ended. A new one may not be locked yet."""
-    with suppress(OSError):  # another process was first, or it is another user's
+    """Removes a dead process's folder. Skips new folders, which may not be locked yet."""
+    with suppress(OSError):  # still in use, already removed, or owned by another user
         if folder.stat().st_mtime > time.time() - _NEW_SECONDS:
             return
         descriptor = os.open(folder, os.O_RDONLY)

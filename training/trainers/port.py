@@ -1,4 +1,4 @@
-"""The interface of trainers, with their input and result."""
+"""The trainer interface and its input and result types."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ from tondo.training.progress import Report
 
 @dataclass(frozen=True, slots=True)
 class TrainingJob:
-    """A training job: data files of ``write_split``, parameters, and limits.
+    """A training job: data files written by ``write_split``, parameters and limits.
 
-    Training stops after ``early_stopping`` rounds without improvement of ``metric`` on the
-    validation rows (0: never). Every ``report_every`` rounds it saves a checkpoint and reports its
-    progress. ``answer`` is what the model shall return for a row, and ``categories`` has the number
-    of categories in each column of the matrix, 0 for numbers; empty means that all are numbers.
-    ``columns`` are the names of the matrix's columns, for messages. ``items`` are the places of
-    those that belong to the item, if two towers are to be trained. ``memory`` is how many bytes a
-    worker may use, 0 for all that its machine has; rows that need more stay on the disk.
+    Attributes:
+        early_stopping: Stop after this many rounds without a better ``metric`` (0: never).
+        report_every: The number of rounds between checkpoints and progress reports.
+        metric: The metric to monitor on the validation rows.
+        answer: The model's output type.
+        categories: Each column's category count (0 if numeric). Empty if all are numeric.
+        columns: The matrix column names, for messages.
+        items: The indexes of the item columns, for a two-tower model.
+        memory: Bytes per worker (0: the whole machine). Larger datasets stay on disk.
     """
 
     name: str
@@ -46,14 +48,17 @@ class TrainingJob:
 
 @dataclass(frozen=True, slots=True)
 class FittedModel:
-    """A trained model, cut to its best round, in the file format of its runtime.
+    """A trained model, truncated to its best round, in its runtime's file format.
 
-    ``curve`` has the validation metrics of every round. ``attempts`` is above 1 if training resumed
-    after a failure. ``expected`` has the trainer's own scores of the validation rows, if it
-    computed any. ``from_disk`` says that the rows were too many for the memory of a worker.
-    ``columns`` are what the model reads, if these are not the columns of the dataset. ``remark``
-    says what people should know of it. ``files`` are those that were packed for a class.
-    ``before_refit`` has the scores of the validation rows by the model that had not learned them.
+    Attributes:
+        curve: The validation metrics of every round.
+        attempts: Greater than 1 if training resumed after a failure.
+        expected: The trainer's scores for the validation rows, if it computed any.
+        from_disk: Whether the rows did not fit in a worker's memory.
+        columns: The model's inputs, if they differ from the dataset's columns.
+        remark: Caveats to show to the user.
+        files: The files packaged with a custom class.
+        before_refit: The validation scores from before the model was refit on those rows.
     """
 
     model: bytes
@@ -80,10 +85,10 @@ class Trainer(Protocol):
 
 
 class LateTrainer(Trainer):
-    """Makes its trainer, and loads its libraries, for a job: a run from the cache has none."""
+    """Creates the real trainer on demand, so that a cached run skips loading its libraries."""
 
-    def __init__(self, make: Callable[[], Trainer]) -> None:
-        self._make = make
+    def __init__(self, factory: Callable[[], Trainer]) -> None:
+        self._make = factory
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
         return self._make().fit(job, report)

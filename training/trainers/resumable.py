@@ -1,4 +1,4 @@
-"""What trainers in this process have in common: each can go on from its checkpoints."""
+"""The base class for in-process trainers that can resume from checkpoints."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from tondo.training.progress import Progress, Report
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 
 _RISING = RISING | {"aucpr", "map"}
-"""With XGBoost's own metrics."""
+"""Metrics for which higher is better, including XGBoost's built-in ones."""
 IsUrgent = Callable[[int], bool]
-"""Whether to save a checkpoint after so many rounds, although none is due."""
+"""Given the number of completed rounds, returns whether to save an unscheduled checkpoint."""
 _MODEL, _STATE = "model.ubj", "state.json"
 
 
 def never(rounds: int) -> bool:
-    """Nothing is urgent."""
+    """The default ``IsUrgent`` callback, which never requests an extra checkpoint."""
     return False
 
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """What the library needs to go on, as bytes, and the validation metrics of every round."""
+    """Serialized training state and the validation metrics of every round."""
 
     model: bytes = b""
     rounds: int = 0
@@ -85,7 +85,7 @@ class ResumableTrainer(Trainer, ABC):
     def load_rows(
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
-        """Loads the rows of one of several workers, with a function that reads the job's files."""
+        """Loads one worker's shard, using ``read`` to read the job's files."""
 
     @abstractmethod
     def train(
@@ -98,8 +98,8 @@ class ResumableTrainer(Trainer, ABC):
     ) -> Checkpoint:
         """Trains from ``start`` until all rounds are done or early stopping applies.
 
-        Calls ``save`` after every ``report_every`` rounds, and as soon as possible if it
-        ``is_urgent``.
+        Calls ``save`` after every ``report_every`` rounds, and as soon as possible once
+        ``is_urgent`` returns True.
         """
 
     @abstractmethod
@@ -117,7 +117,7 @@ class ResumableTrainer(Trainer, ABC):
 
 
 def reporting(job: TrainingJob, report: Report) -> Callable[[Checkpoint], None]:
-    """Reports the progress at each checkpoint."""
+    """Returns a callback that reports progress at each checkpoint."""
     return lambda saved: report(Progress("train", saved.rounds, job.rounds, saved.numbers()))
 
 
@@ -137,7 +137,7 @@ def is_over(checkpoint: Checkpoint, job: TrainingJob) -> bool:
 
 
 def local_trainer(framework: str, device: str = "cpu") -> ResumableTrainer:
-    """The trainer of a CanvasModel's framework. Imports its library alone."""
+    """Returns the in-process trainer for a framework, importing only that library."""
     if framework == "torch":
         from tondo.training.trainers.torch import TorchTrainer
 

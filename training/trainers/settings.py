@@ -1,4 +1,4 @@
-"""The parameters of trainers, without importing their libraries."""
+"""Trainer parameter defaults and validation. Imports no training libraries."""
 
 from __future__ import annotations
 
@@ -28,36 +28,38 @@ DEFAULTS: Mapping[str, Mapping[str, Any]] = {
         "int8": False,
     },
 }
-"""The parameters of each framework, with their values unless others are given.
+"""The default parameters of each framework.
 
-``items`` are names, the views and columns of the item's side of two towers.
+``items`` names the views and columns on the item side of a two-tower model.
 """
 
 
 def settings_of(name: str, framework: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """The parameters of a model, completed. Raises BadInput for an unknown or impossible one."""
-    known = DEFAULTS[framework]
-    chosen = {name: value for name, value in parameters.items() if name != "objective"}
-    for parameter, value in chosen.items():
-        if parameter not in known:
-            hint = did_you_mean(parameter, known, "parameters")
+    """Merges a model's parameters with the defaults. Raises BadInput for an invalid parameter."""
+    defaults = DEFAULTS[framework]
+    overrides = {name: value for name, value in parameters.items() if name != "objective"}
+    for parameter, value in overrides.items():
+        if parameter not in defaults:
+            hint = did_you_mean(parameter, defaults, "parameters")
             raise BadInput(f"{name}: a neural network has no parameter {parameter!r}", hint)
-        if problem := _problem(value, known[parameter]):
-            raise BadInput(f"{name}: {parameter}={value!r} is not {problem}", "Choose another one.")
-    if chosen.get("pretrained", known.get("pretrained")) == "":
+        if problem := _problem(value, defaults[parameter]):
+            raise BadInput(f"{name}: {parameter}={value!r} is not {problem}", "Correct the value.")
+    if overrides.get("pretrained", defaults.get("pretrained")) == "":
         raise BadInput(
-            f"{name} does not say which pretrained model it starts from",
+            f"{name} does not specify a pretrained model",
             "Add parameters={'pretrained': 'sentence-transformers/all-MiniLM-L6-v2'}.",
         )
-    if chosen.get("int8") and chosen.get("items"):
-        raise BadInput(f"{name}: two towers have no weights of 8 bits", "Leave int8 out.")
-    return {**known, **chosen}
+    if overrides.get("int8") and overrides.get("items"):
+        raise BadInput(
+            f"{name}: two-tower models do not support int8", "Remove the int8 parameter."
+        )
+    return {**defaults, **overrides}
 
 
 def _problem(value: Any, default: Any) -> str:
-    """What the value should be, or "" if it is that."""
+    """Describes the expected type if ``value`` is invalid; otherwise returns ""."""
     if isinstance(default, str):
-        return "" if isinstance(value, str) else "a text"
+        return "" if isinstance(value, str) else "a string"
     if isinstance(default, bool):
         return "" if isinstance(value, bool) else "true or false"
     if default == ():
@@ -65,27 +67,26 @@ def _problem(value: Any, default: Any) -> str:
         return "" if are_names else "a list of names"
     if isinstance(default, tuple):
         are_widths = isinstance(value, list | tuple) and not any(_problem(n, 1) for n in value)
-        return "" if are_widths else "a list of whole numbers above 0"
+        return "" if are_widths else "a list of positive integers"
     if isinstance(default, int):
         is_count = isinstance(value, int) and not isinstance(value, bool) and value > 0
-        return "" if is_count else "a whole number above 0"
+        return "" if is_count else "a positive integer"
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
-    return "" if is_number and 0 <= value < float("inf") else "a number from 0"
+    return "" if is_number and 0 <= value < float("inf") else "a non-negative number"
 
 
 def parameters_at(parameters: Mapping[str, Any], rounds: int) -> dict[str, Any]:
-    """The parameters after so many rounds.
+    """Returns the parameters in effect after ``rounds`` rounds.
 
-    ``schedule`` lists changes as pairs: the round from which on they hold, and the new values. A
-    change takes effect with the next block of ``report_every`` rounds. Raises BadInput for anything
-    else.
+    ``schedule`` is a list of (start round, new values) pairs. A change takes effect with the next
+    block of ``report_every`` rounds. Raises BadInput for a malformed schedule.
     """
     current = dict(parameters)
     schedule = current.pop("schedule", ())
     try:
-        for start, changed in schedule:
-            current |= changed if start <= rounds else {}
+        for start, changes in schedule:
+            current |= changes if start <= rounds else {}
     except (TypeError, ValueError):
-        what = f"the schedule {schedule!r} is not a list of rounds with parameters"
-        raise BadInput(what, "Write [[100, {eta: 0.1}]].") from None
+        message = f"the schedule {schedule!r} is not a list of [round, parameters] pairs"
+        raise BadInput(message, "Use a schedule such as [[100, {eta: 0.1}]].") from None
     return current

@@ -1,4 +1,4 @@
-"""Trains a scikit-learn estimator or pipeline, and makes a model of it."""
+"""Trains a scikit-learn estimator or pipeline and converts it to a servable model."""
 
 from __future__ import annotations
 
@@ -56,12 +56,14 @@ _HINT = "If inputs have missing values, replace them first: make_pipeline(Simple
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Usage:
-    """How to call a fitted estimator.
+    """The calling convention of a fitted estimator.
 
-    It reads a data frame if it ``is_named``, whose columns have these ``forms``, and otherwise a
-    matrix of ``dtype``. With the dtype "object", it reads the frame as an array.
-    ``classes`` are the indexes of the probabilities that the family returns,
-    None for other answers. ``readers`` are its parts that get the columns.
+    Attributes:
+        is_named: Whether the estimator takes a data frame rather than a matrix.
+        classes: The indexes of the probabilities to return; None if not a classifier.
+        readers: The steps that read the input columns.
+        forms: The data frame's column types.
+        dtype: The matrix type. With "object", the data frame is passed as an array.
     """
 
     is_named: bool
@@ -72,12 +74,16 @@ class Usage:
 
 
 def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
-    """Trains an estimator on the training rows, for use as the ``train`` step of a model.
+    """Trains a scikit-learn estimator. Return the result from a ``train`` step.
 
-    If it selects columns by name, it gets the data frame of ``Dataset.frame``. Otherwise it gets
-    the model's inputs as a float32 matrix, with NaN for missing values and the places of
-    categories. Where a copy in ONNX gives the same answers, that serves the model. Otherwise
-    scikit-learn does, in a process of its own. Raises TrainingError if it cannot be trained.
+    The model is served as ONNX if that gives the same predictions, and otherwise by scikit-learn in
+    a separate process. Raises TrainingError if training fails.
+
+    Args:
+        estimator: An estimator or pipeline. If it selects columns by name, it receives
+            ``Dataset.frame``. Otherwise it receives a float32 matrix, with categories as
+            integer codes and missing values as NaN.
+        dataset: The dataset passed to the ``train`` step.
     """
     from tondo.training.dataset import Dataset
 
@@ -94,7 +100,7 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     try:
         estimator.fit(rows, train.label.astype(np.int64) if is_classifier else train.label)
     except ValueError as error:
-        raise TrainingError(f"{name} cannot learn these rows: {reason(error)}", _HINT) from None
+        raise TrainingError(f"{name} failed to train: {reason(error)}", _HINT) from None
     if is_classifier:
         check_probabilities(estimator)
     classes = (range(len(answer.names)) or [1]) if is_classifier else None
@@ -119,8 +125,7 @@ def check_probabilities(estimator: Any) -> None:
     if not hasattr(estimator, "predict_proba"):
         last = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
         raise BadInput(
-            f"the family answers with probabilities, but {type(last).__name__} has no "
-            "predict_proba",
+            f"the family predicts probabilities, but {type(last).__name__} has no predict_proba",
             "Wrap a classifier in CalibratedClassifierCV. For a regressor, set answer='value' in "
             "model.py.",
         )
@@ -129,21 +134,21 @@ def check_probabilities(estimator: Any) -> None:
 def model_of(
     estimator: Any, dataset: Dataset, usage: Usage, native: Callable[[], FittedModel] | None = None
 ) -> FittedModel:
-    """The model of a fitted estimator, in the fastest form that gives the same answers.
+    """Converts a fitted estimator to the fastest format that gives the same predictions.
 
-    That is the library's own model file if ``native`` makes one, ONNX, or else the estimator in a
-    process of its own. Raises BadInput if it has no answer for the family's rows.
+    Tries the library's own format (through ``native``), then ONNX, then a pickle served in a
+    separate process. Raises BadInput if the estimator cannot predict the family's rows.
     """
     import sklearn
 
     if not usage.is_named:
-        whole = tuple(replace(column, length=None) for column in dataset.columns)
-        dataset = replace(dataset, inputs=whole)
+        inputs = tuple(replace(column, length=None) for column in dataset.columns)
+        dataset = replace(dataset, inputs=inputs)
     reference = Reference(estimator, _about(dataset, usage))
-    if needed := needed_numbers(dataset, reference, encoder_categories(usage.readers)):
-        dataset = filled(dataset, needed)
+    if medians := needed_numbers(dataset, reference, encoder_categories(usage.readers)):
+        dataset = filled(dataset, medians)
     expected = _answers(reference, dataset, "validate")
-    columns, why = _probed(dataset, usage, needed), ""
+    columns, why = _probed(dataset, usage, medians), ""
     as_onnx: Callable[[], FittedModel] = partial(_as_onnx, estimator, dataset, usage, columns)
     for convert in (native, as_onnx) if native else (as_onnx,):
         try:
@@ -157,7 +162,7 @@ def model_of(
             why = why or error.what
         except MemoryError:
             raise
-        except Exception as error:  # converters raise anything, and the estimator needs none
+        except Exception as error:  # converters can raise anything, and conversion is optional
             why = why or f"it cannot be converted: {reason(error)}"
         else:
             break
@@ -168,7 +173,7 @@ def model_of(
         fitted = _with_sklearn(reference, dataset, why)
     remarks = (
         fitted.remark,
-        median_remark(type(estimator).__name__, needed),
+        median_remark(type(estimator).__name__, medians),
         _encoder_remark(usage.readers),
     )
     return replace(
@@ -187,7 +192,7 @@ def _encoder_remark(readers: Sequence[Reader]) -> str:
 
 
 def _has_names(estimator: Any) -> bool:
-    """Whether it reads columns by their names."""
+    """Whether the estimator selects columns by name."""
     if hasattr(estimator, "feature_names_in_"):
         return True
     parts = (
@@ -203,9 +208,11 @@ def _has_names(estimator: Any) -> bool:
 
 
 def _about(dataset: Dataset, usage: Usage) -> dict[str, Any]:
-    """The usage as data, for the model's own process."""
-    known = category_codes(dataset.columns)
-    codes = {column.name: (known.get(column.name), column.length) for column in dataset.columns}
+    """Serializes the calling convention for the model process."""
+    codes_by_name = category_codes(dataset.columns)
+    codes = {
+        column.name: (codes_by_name.get(column.name), column.length) for column in dataset.columns
+    }
     return {
         "classes": None if usage.classes is None else list(usage.classes),
         "codes": None if usage.is_named else codes,
@@ -215,7 +222,7 @@ def _about(dataset: Dataset, usage: Usage) -> dict[str, Any]:
 
 
 def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
-    """Its answers for a split. Raises BadInput unless it has the family's answer for each row."""
+    """Predicts a split. Raises BadInput unless every row gets a valid output for the family."""
     name, answer, rows = type(reference.estimator).__name__, dataset.answer, dataset.frame(part)
     try:
         scores = reference.answers(rows)
@@ -225,31 +232,31 @@ def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
             f"{name} cannot predict the family's rows: {error.what}",
             ENCODER_HINT
             if is_unknown
-            else "Compute its inputs as it was fitted on them, with columns= in model.py, or "
-            "prepare them in a class of your own: see custom_model.",
+            else "Use columns= in model.py to compute the inputs as in training, or "
+            "prepare them in a custom class: see custom_model.",
         ) from error
     if scores.shape != answer.shape(len(rows)):
         raise BadInput(
             f"{name} returns {scores.size // len(rows)} numbers for a row, but an answer of "
             f"{answer.kind} has {len(answer.names) or 1}",
-            "Set answer= of the family's model.py to what the model returns.",
+            "Set answer= in the family's model.py to match the model's output.",
         )
     if not np.isfinite(scores).all():
         raise BadInput(
             f"{name} returns NaN or infinity for some of the family's rows",
-            "Check that its steps can handle the range of each column, and missing values.",
+            "Check that the estimator handles missing values and the full range of each column.",
         )
     if why := answer.why_invalid(scores):
         raise BadInput(
-            f"{name} does not answer with probabilities: {why}",
+            f"{name} does not return probabilities: {why}",
             "For a one-vs-all model, fit it with the objective multiclass. Otherwise turn its "
-            "scores into probabilities in a class of your own: see custom_model.",
+            "scores into probabilities in a custom class: see custom_model.",
         )
     return scores
 
 
 def _check_single_rows(reference: Reference, dataset: Dataset, expected: Floats) -> None:
-    """Raises BadInput if a row alone, as in a request, gets another answer than among others."""
+    """Raises BadInput if a row's prediction differs between a single request and a batch."""
     rows = dataset.frame("validate")
     with_gaps = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROWS]
     for row in {*range(min(_SINGLE_ROWS, len(rows))), *with_gaps.tolist()}:
@@ -258,23 +265,23 @@ def _check_single_rows(reference: Reference, dataset: Dataset, expected: Floats)
             if difference(expected[row : row + 1], alone) <= FLOAT32_TOLERANCE:
                 continue
         raise BadInput(
-            f"the answer of {type(reference.estimator).__name__} for a row depends on the other "
-            "rows that it gets, so a request would not get the same answer as a batch",
-            "Replace steps like get_dummies, cat.codes or fillna(mean) by fitted ones: "
+            f"the output of {type(reference.estimator).__name__} for a row depends on the other "
+            "rows in the batch, so online and batch predictions would differ",
+            "Replace steps like get_dummies, cat.codes or fillna(mean) with fitted transformers: "
             "OneHotEncoder, OrdinalEncoder, SimpleImputer.",
         )
 
 
-def _probed(dataset: Dataset, usage: Usage, needed: Collection[str]) -> dict[str, ProbedColumn]:
-    """What is worth trying in each column."""
+def _probed(dataset: Dataset, usage: Usage, imputed: Collection[str]) -> dict[str, ProbedColumn]:
+    """Returns the special values and thresholds to probe in each column."""
     rows = FamilyRows(dataset.plan, dataset.train.table)
     notable, thresholds = notable_values(usage.readers), split_thresholds(usage.readers)
     columns = {}
     for column in dataset.inputs:
         name, texts = column.name, usage.forms.get(column.name, {}).get("texts")
-        known = texts or [*notable.get(name, ()), *(column.categories or ())]
+        values = texts or [*notable.get(name, ()), *(column.categories or ())]
         dtype = rows.dtype(column)
-        columns[name] = ProbedColumn(dtype, known, thresholds.get(name, ()), name in needed)
+        columns[name] = ProbedColumn(dtype, values, thresholds.get(name, ()), name in imputed)
     return columns
 
 
@@ -299,8 +306,8 @@ def _as_onnx(
             raise NotConvertible(f"it has no ONNX equivalent: {reason(error)}") from error
         model, inputs = graph.model, {column.name: column for column in dataset.inputs}
         columns = tuple(
-            replace(inputs[name], categories=None if known is None else (*known, OTHER))
-            for name, known in graph.columns.items()
+            replace(inputs[name], categories=None if labels is None else (*labels, OTHER))
+            for name, labels in graph.columns.items()
         )
     else:
         model = converted(estimator, len(input_names(columns))).SerializeToString()
@@ -310,26 +317,26 @@ def _as_onnx(
     return FittedModel(model, 0, {}, 0.0, "onnx", "", columns=columns)
 
 
-def _texts(values: Any, known: Sequence[Any]) -> list[str]:
-    """The texts of the training rows, and those that the estimator knows from elsewhere."""
-    texts = sorted({text for text in (*values, *known) if isinstance(text, str)})
+def _texts(values: Any, categories: Sequence[Any]) -> list[str]:
+    """Returns the distinct strings in the training rows and the estimator's categories."""
+    texts = sorted({text for text in (*values, *categories) if isinstance(text, str)})
     if len(texts) > _MOST_TEXTS or any(isinstance(value, list) for value in values[:1]):
         raise NotConvertible(f"{values.name} has too many texts, or lists")
     return texts
 
 
 def _with_sklearn(reference: Reference, dataset: Dataset, why: str) -> FittedModel:
-    """The estimator itself as a pickle, which only the model's own process reads."""
+    """Packages the estimator as a pickle, which only the model process loads."""
     import sklearn
 
-    with TemporaryDirectory() as place:
-        folder = Path(place)
+    with TemporaryDirectory() as temp_dir:
+        folder = Path(temp_dir)
         try:
             dump_estimator(reference.estimator, folder / served.FILE)
         except Exception as error:  # pickle raises whatever the objects raise
             raise TrainingError(
                 f"{type(reference.estimator).__name__} cannot be saved: {reason(error)}",
-                "Put classes of your own into a file of their own, and use custom_model.",
+                "Move custom classes to a separate file, and use custom_model.",
             ) from error
         (folder / served.ABOUT).write_bytes(orjson.dumps(reference.about))
         limits = {

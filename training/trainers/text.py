@@ -1,4 +1,4 @@
-"""Fine-tunes pretrained transformers on texts: their last layers, and a new answer."""
+"""Fine-tunes the last layers of a pretrained transformer, with a new output layer."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tondo.training.trainers.port import TrainingJob
 
 _TOGETHER = 32
 _UNUSED_PLACES = {"bert": 0, "camembert": 2, "roberta": 2, "xlm-roberta": 2}
-"""The types of models, with the number of positions before the first one that a text uses."""
+"""The position embedding offset of each supported model type."""
 _PARTS = {
     "self_attn.out_proj": "attention.output.dense",
     "norm1": "attention.output.LayerNorm",
@@ -30,7 +30,7 @@ _PARTS = {
     "linear2": "output.dense",
     "norm2": "output.LayerNorm",
 }
-"""PyTorch's names of the parts of a layer, with those of transformers."""
+"""Maps PyTorch's sublayer names to the transformers library's."""
 _MOST_BYTES = 2 << 30
 
 
@@ -49,7 +49,7 @@ class TextTrainer(NetworkTrainer):
         return Architecture("text", {**arguments, **outputs_of(job.answer)})
 
     def network(self, job: TrainingJob, architecture: Architecture) -> Network:
-        """The pretrained network, of which only the last layers learn."""
+        """Builds the pretrained network with all but its last layers frozen."""
         network = TextNetwork(**architecture.arguments)
         pretrained = read_tensors(self._settings(job)["pretrained"], architecture.arguments)
         network.load_state_dict(pretrained, strict=False)
@@ -59,38 +59,38 @@ class TextTrainer(NetworkTrainer):
         return network
 
     def examples(self, network: Network, rows: Rows) -> Examples:
-        """The texts as the lower layers read them, computed once; tokens if that is too large."""
+        """Precomputes the frozen layers' outputs, or returns tokens if those would not fit."""
         tokens = torch.from_numpy(rows.matrix)
-        known = ~torch.isnan(tokens)
-        places, width = 1 + int(known[:, 1:].any(0).sum()), network.words.embedding_dim
-        if is_on_disk(rows.matrix) or len(tokens) * places * width * 4 > _MOST_BYTES:
+        mask = ~torch.isnan(tokens)
+        length, width = 1 + int(mask[:, 1:].any(0).sum()), network.words.embedding_dim
+        if is_on_disk(rows.matrix) or len(tokens) * length * width * 4 > _MOST_BYTES:
             return Examples(tokens, rows)
-        vectors = torch.full((len(tokens), places, width), torch.nan)
+        vectors = torch.full((len(tokens), length, width), torch.nan)
         network.eval()
         with torch.no_grad():
-            for part in torch.argsort(known.sum(1)).split(_TOGETHER):
-                read = network.read(tokens[part].to(self._device))
-                vectors[part, : read.shape[1]] = read.cpu()
+            for part in torch.argsort(mask.sum(1)).split(_TOGETHER):
+                hidden = network.read(tokens[part].to(self._device))
+                vectors[part, : hidden.shape[1]] = hidden.cpu()
         return Examples(vectors, rows)
 
 
 def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
-    """The arguments of a TextNetwork like a pretrained model, for texts of so many tokens.
+    """Returns the TextNetwork arguments for a pretrained model and ``columns`` tokens.
 
-    ``tuned`` is the number of layers to train. Raises BadInput if the model is of another family,
-    or too small for that.
+    ``tuned`` is the number of layers to train. Raises BadInput if the model type is unsupported, or
+    has too few layers or positions.
     """
     config = _config(name)
     kind, layers = config.get("model_type"), config.get("num_hidden_layers", 0)
     if kind not in _UNUSED_PLACES or config.get("hidden_act") != "gelu":
         raise BadInput(
             f"the pretrained model {name} is of type {kind}, which cannot be fine-tuned",
-            f"Choose one of type {', '.join(_UNUSED_PLACES)} with the activation gelu.",
+            f"Choose a model of type {', '.join(_UNUSED_PLACES)} with gelu activation.",
         )
-    most = config["max_position_embeddings"] - _UNUSED_PLACES[kind]
-    if columns > most or tuned > layers:
+    limit = config["max_position_embeddings"] - _UNUSED_PLACES[kind]
+    if columns > limit or tuned > layers:
         raise BadInput(
-            f"the pretrained model {name} has {layers} layers, and reads {most} tokens",
+            f"the pretrained model {name} has {layers} layers and a limit of {limit} tokens",
             "Lower max_tokens or tuned_layers.",
         )
     return {
@@ -106,21 +106,21 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
 
 
 def read_tensors(name: str, arguments: Mapping[str, Any]) -> Tensors:
-    """The pretrained tensors of a TextNetwork with these arguments: all but those of its answer."""
+    """Loads the pretrained weights for a TextNetwork, except for its output layer."""
     pretrained = _plain_names(load_file(pretrained_file(name, "model.safetensors")))
-    unused, columns = _UNUSED_PLACES[_config(name)["model_type"]], arguments["columns"]
-    places = pretrained["embeddings.position_embeddings.weight"][unused : unused + columns]
+    offset, columns = _UNUSED_PLACES[_config(name)["model_type"]], arguments["columns"]
+    positions = pretrained["embeddings.position_embeddings.weight"][offset : offset + columns]
     tensors = {
         "words.weight": pretrained["embeddings.word_embeddings.weight"],
-        "places.weight": places + pretrained["embeddings.token_type_embeddings.weight"][0],
+        "places.weight": positions + pretrained["embeddings.token_type_embeddings.weight"][0],
         "norm.weight": pretrained["embeddings.LayerNorm.weight"],
         "norm.bias": pretrained["embeddings.LayerNorm.bias"],
     }
     lower = arguments["layers"] - arguments["tuned"]
     for layer in range(arguments["layers"]):
-        place = f"lower.{layer}" if layer < lower else f"upper.{layer - lower}"
+        prefix = f"lower.{layer}" if layer < lower else f"upper.{layer - lower}"
         parts = _layer(pretrained, f"encoder.layer.{layer}")
-        tensors |= {f"{place}.{part}": tensor for part, tensor in parts.items()}
+        tensors |= {f"{prefix}.{part}": tensor for part, tensor in parts.items()}
     return tensors
 
 
@@ -129,7 +129,7 @@ def _config(name: str) -> Any:
 
 
 def _plain_names(tensors: Tensors) -> Tensors:
-    """The tensors without the prefix of their model, and with today's names of layer norms."""
+    """Strips the model prefix from tensor names and updates legacy LayerNorm names."""
     old = {"LayerNorm.gamma": "LayerNorm.weight", "LayerNorm.beta": "LayerNorm.bias"}
     plain = {}
     for name, tensor in tensors.items():

@@ -25,7 +25,7 @@ _NAMED = 5
 
 
 class TorchTrainer(NetworkTrainer):
-    """Trains fully connected networks, with an embedding for each column of categories.
+    """Trains fully connected networks, with an embedding for each categorical column.
 
     Parameters are ``hidden`` (the widths of the layers), ``learning_rate``, ``batch_size`` and
     ``weight_decay``. A job with ``items`` trains two towers, whose vectors have the length
@@ -38,10 +38,10 @@ class TorchTrainer(NetworkTrainer):
         settings, answer = self._settings(job), outputs_of(job.answer)
         if not job.items:
             return Architecture("mlp", _arguments(settings, job, range(columns), answer))
-        others = [place for place in range(columns) if place not in job.items]
+        others = [index for index in range(columns) if index not in job.items]
         towers = {
-            side: _arguments(settings, job, places, {"outputs": settings["vector"]})
-            for side, places in zip(SIDES, (others, job.items), strict=True)
+            side: _arguments(settings, job, indexes, {"outputs": settings["vector"]})
+            for side, indexes in zip(SIDES, (others, job.items), strict=True)
         }
         return Architecture("towers", {"columns": columns, "items": job.items, **towers, **answer})
 
@@ -53,7 +53,7 @@ class TorchTrainer(NetworkTrainer):
         return Examples(torch.from_numpy(rows.matrix), rows)
 
     def prepared(self, network: Network, job: TrainingJob, rows: Rows) -> Network:
-        """Sets the scaling of columns; two towers begin with the odds of all rows."""
+        """Sets the input scaling, and a two-tower model's bias to the base rate's log odds."""
         center, spread = _scaling(job, rows.matrix)
         network.scale(torch.from_numpy(center), torch.from_numpy(spread))
         if job.items and network.is_probability:
@@ -62,19 +62,19 @@ class TorchTrainer(NetworkTrainer):
         return network
 
     def extremes(self, network: Network, job: TrainingJob, rows: Rows) -> str:
-        """Names the columns with values that are too far from the others to learn from."""
+        """Returns a hint naming the columns with extreme outliers, or ""."""
         center, spread = _scaling(job, rows.matrix)
         largest = np.zeros(len(center))
         for part in _parts(rows.matrix):
             distance = np.nanmax(np.abs(part - center) / spread, axis=0, initial=0.0)
             largest = np.maximum(largest, distance)
-        names = job.columns or [f"column {place}" for place in range(len(largest))]
-        extreme = [names[place] for place in np.argsort(-largest) if largest[place] > MOST_SPREADS]
+        names = job.columns or [f"column {index}" for index in range(len(largest))]
+        extreme = [names[index] for index in np.argsort(-largest) if largest[index] > MOST_SPREADS]
         if not extreme:
             return ""
         return (
             f" {', '.join(extreme[:_NAMED])} have values over {MOST_SPREADS:g} standard deviations "
-            "from their mean: limit them with clip(), or learn from their log()."
+            "from their mean: limit them with clip(), or transform them with log()."
         )
 
 
@@ -84,8 +84,8 @@ def _scaling(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
     def mean(values: Callable[[Floats], Floats]) -> Floats:
         present = ((part, np.isfinite(part)) for part in _parts(matrix))
         sums = [
-            (np.where(known, values(part), 0.0).sum(axis=0), known.sum(axis=0))
-            for part, known in present
+            (np.where(finite, values(part), 0.0).sum(axis=0), finite.sum(axis=0))
+            for part, finite in present
         ]
         total, count = (np.sum(each, axis=0) for each in zip(*sums, strict=True))
         return np.asarray(total / np.maximum(count, 1))
@@ -98,7 +98,7 @@ def _scaling(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
 
 
 def _parts(matrix: Matrix) -> Iterator[Floats]:
-    """The rows in float64, a part of them at a time if they are on the disk."""
+    """Yields the rows as float64, in chunks if they are on disk."""
     step = rows_at_once(matrix)
     for start in range(0, len(matrix), step):
         yield matrix[start : start + step].astype(np.float64)
@@ -107,19 +107,19 @@ def _parts(matrix: Matrix) -> Iterator[Floats]:
 def _arguments(
     settings: Mapping[str, Any],
     job: TrainingJob,
-    places: Sequence[int],
+    indexes: Sequence[int],
     outputs: Mapping[str, Any],
 ) -> dict[str, Any]:
-    """The arguments of an Mlp with these outputs that reads the columns at some places.
+    """Returns the arguments for an Mlp with the given input columns and outputs.
 
-    An embedding is wider the more categories there are, up to a limit. The formula is the rule of
-    thumb of fastai.
+    An embedding is wider the more categories there are, up to a limit. The formula is fastai's rule
+    of thumb.
     """
-    sizes = [job.categories[place] if job.categories else 0 for place in places]
+    sizes = [job.categories[index] if job.categories else 0 for index in indexes]
     embeddings = [
         [column, size, min(_WIDEST, round(1.6 * size**0.56))]
         for column, size in enumerate(sizes)
         if size
     ]
-    arguments = {"columns": len(places), "hidden": list(settings["hidden"]), **outputs}
+    arguments = {"columns": len(indexes), "hidden": list(settings["hidden"]), **outputs}
     return {**arguments, "embeddings": embeddings} if embeddings else arguments

@@ -49,7 +49,7 @@ _NAMES = {
     ("classes", "logloss"): "mlogloss",
     ("quantiles", "pinball"): "quantile",
 }
-"""XGBoost's names of metrics that depend on the answer."""
+"""XGBoost's metric names, where they depend on the output kind."""
 _OUR_NAMES = {theirs: ours for (_, ours), theirs in _NAMES.items()}
 # With other values, these parameters draw random numbers or drop trees.
 _UNSAMPLED = {
@@ -62,7 +62,7 @@ _UNSAMPLED = {
 }
 _TREE_METHOD = "hist"
 _FEW_BYTES = 64 * 1024 * 1024
-"""Larger files take long to learn from, so that loading them again does not matter."""
+"""The size limit for cached rows. Beyond it, training time dwarfs loading time."""
 _SOURCE_LINE = re.compile(r"^\[[\d:]+\] \S+:\d+: ")
 _UNUSED = re.compile(r"Parameters: \{ (.*) \} are not used")
 _CONSTRAINTS = "monotone_constraints"
@@ -73,8 +73,8 @@ Curve = Mapping[str, tuple[float, ...]]
 class LocalTrainer(ResumableTrainer):
     """Trains with XGBoost.
 
-    It begins with the checkpoint in the folder ``start``, and leaves its last one in ``keep``. Few
-    rows stay in memory for the next job, which often has the same in a search.
+    Resumes from the checkpoint in the ``start`` folder and writes its last checkpoint to ``keep``.
+    Small datasets are cached between jobs, because search trials usually share the same rows.
     """
 
     def __init__(self, start: Path | None = None, keep: Path | None = None) -> None:
@@ -82,7 +82,7 @@ class LocalTrainer(ResumableTrainer):
         self._loaded: tuple[object, LoadedRows] | None = None
 
     def __reduce__(self) -> tuple[type[LocalTrainer], tuple[Path | None, Path | None]]:
-        """Without the rows, for other processes."""
+        """Pickles the trainer without its cached rows."""
         return type(self), (self._start, self._keep)
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
@@ -99,14 +99,14 @@ class LocalTrainer(ResumableTrainer):
     def _rows(self, job: TrainingJob) -> LoadedRows:
         binning = [job.parameters.get(name) for name in ("tree_method", "max_bin")]
         files = [(path, path.stat()) for path in (job.train, job.validate)]
-        written = [(path, about.st_mtime_ns, about.st_size) for path, about in files]
-        same = written, job.threads, [*job.categories], binning
-        if self._loaded is not None and self._loaded[0] == same:
+        stamps = [(path, stat.st_mtime_ns, stat.st_size) for path, stat in files]
+        cache_key = stamps, job.threads, [*job.categories], binning
+        if self._loaded is not None and self._loaded[0] == cache_key:
             return self._loaded[1]
-        self._loaded = None  # before the next rows take their own memory
+        self._loaded = None  # free the memory before loading new rows
         rows = self.load_rows(job)
-        if sum(about.st_size for _, about in files) <= _FEW_BYTES:
-            self._loaded = same, rows
+        if sum(stat.st_size for _, stat in files) <= _FEW_BYTES:
+            self._loaded = cache_key, rows
         return rows
 
     def load_rows(
@@ -114,10 +114,10 @@ class LocalTrainer(ResumableTrainer):
     ) -> LoadedRows:
         with _xgboost_errors(job):
             parts = forgetful(read(job.train, shard, shards), job.categories)
-            lesson = loaded(job, parts)
-            train = _matrix(job, lesson, is_lesson=True)
+            train_rows = loaded(job, parts)
+            train = _matrix(job, train_rows, is_training=True)
             validate = _matrix(job, loaded(job, read(job.validate, shard, shards)))
-            return LoadedRows(train, validate, is_on_disk(lesson.matrix))
+            return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
 
     def train(
         self,
@@ -144,35 +144,35 @@ class LocalTrainer(ResumableTrainer):
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
         if not last.model:
-            raise TrainingError(f"{job.name} ended without a model", "See the log of the run.")
+            raise TrainingError(f"{job.name} ended without a model", "See the run's log.")
         # Later rounds of DART change the weights of earlier trees.
-        is_cut = job.early_stopping and job.parameters.get("booster") != "dart"
-        best = best_round(last.curve[job.metric], job.metric) if is_cut else last.rounds - 1
+        truncate = job.early_stopping and job.parameters.get("booster") != "dart"
+        best = best_round(last.curve[job.metric], job.metric) if truncate else last.rounds - 1
         booster = xgboost.Booster(model_file=bytearray(last.model))
-        cut = bytes(booster[: best + 1].save_raw("ubj"))
+        model = bytes(booster[: best + 1].save_raw("ubj"))
         return FittedModel(
-            cut, best, last.curve, seconds, "xgboost", xgboost.__version__, attempts=attempts
+            model, best, last.curve, seconds, "xgboost", xgboost.__version__, attempts=attempts
         )
 
 
-def _matrix(job: TrainingJob, rows: Rows, is_lesson: bool = False) -> xgboost.DMatrix:
-    """The rows as XGBoost reads them. Those to learn from are in bins, which take less memory.
+def _matrix(job: TrainingJob, rows: Rows, is_training: bool = False) -> xgboost.DMatrix:
+    """Builds a DMatrix. Training rows are binned to save memory.
 
-    Only the default tree method has bins, and gives the same model for rows on the disk, where
-    XGBoost then keeps its own form of them.
+    Only the default tree method supports binning and gives the same model with external memory,
+    which is used for on-disk rows.
     """
-    rows, about = by_group(rows), dict[str, Any](nthread=job.threads)
+    rows, options = by_group(rows), dict[str, Any](nthread=job.threads)
     is_default = job.parameters.get("tree_method", _TREE_METHOD) == _TREE_METHOD
-    is_binned = is_lesson and is_default
+    is_binned = is_training and is_default
     if any(job.categories):
-        about["enable_categorical"] = True
+        options["enable_categorical"] = True
     if is_binned and "max_bin" in job.parameters:
-        about["max_bin"] = job.parameters["max_bin"]
+        options["max_bin"] = job.parameters["max_bin"]
     if is_on_disk(rows.matrix) and is_default:
         kind = xgboost.ExtMemQuantileDMatrix if is_binned else xgboost.DMatrix
-        return kind(_Parts(job, rows), **about)
+        return kind(_Parts(job, rows), **options)
     kind = xgboost.QuantileDMatrix if is_binned else xgboost.DMatrix
-    return kind(**_arrays(job, rows), **about)
+    return kind(**_arrays(job, rows), **options)
 
 
 def _arrays(job: TrainingJob, rows: Rows) -> dict[str, Any]:
@@ -187,14 +187,14 @@ def _arrays(job: TrainingJob, rows: Rows) -> dict[str, Any]:
 
 
 class _Parts(xgboost.DataIter):  # type: ignore[misc]
-    """Gives XGBoost the rows on the disk part by part; ranked groups stay whole."""
+    """Feeds on-disk rows to XGBoost in chunks, without splitting ranking groups."""
 
     def __init__(self, job: TrainingJob, rows: Rows) -> None:
         super().__init__(cache_prefix=str(own_folder() / "rows"))
         self._job, self._rows, self._start = job, rows, 0
 
     def next(self, input_data: Callable[..., None]) -> bool:
-        """Passes on the next part, if there is one."""
+        """Passes the next chunk to XGBoost. Returns False if none is left."""
         start, end = self._start, self._start + rows_at_once(self._rows.matrix)
         label, group = self._rows.label, self._rows.group
         if start >= len(label):
@@ -206,7 +206,7 @@ class _Parts(xgboost.DataIter):  # type: ignore[misc]
         return True
 
     def reset(self) -> None:
-        """Begins again with the first part."""
+        """Rewinds to the first chunk."""
         self._start = 0
 
 
@@ -214,7 +214,7 @@ class _Parts(xgboost.DataIter):  # type: ignore[misc]
 def _xgboost_errors(job: TrainingJob) -> Iterator[None]:
     """Raises TrainingError if XGBoost fails, or warns that it ignores a parameter."""
     with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", UserWarning)  # what other threads warn of is none of these
+        warnings.simplefilter("always", UserWarning)  # leave other warning categories alone
         try:
             yield
         except xgboost.core.XGBoostError as error:
@@ -232,7 +232,7 @@ def _xgboost_errors(job: TrainingJob) -> Iterator[None]:
 
 
 def _is_over(current: Checkpoint, job: TrainingJob) -> bool:
-    """Early stopping is for the end of a block, also if an urgent checkpoint has divided it."""
+    """Whether training is done. Early stopping applies only at the end of a full block."""
     is_within = current.rounds % job.report_every and current.rounds < job.rounds
     return not is_within and is_over(current, job)
 
@@ -244,18 +244,18 @@ def _train_block(
     start: Checkpoint,
     is_urgent: IsUrgent,
 ) -> Checkpoint:
-    measured: list[dict[str, float]] = []
+    metrics: list[dict[str, float]] = []
     end = min(start.rounds - start.rounds % job.report_every + job.report_every, job.rounds)
     for number in range(start.rounds, end):
-        measured.append(_round(booster, rows, number))
+        metrics.append(_round(booster, rows, number))
         if is_urgent(number + 1) and not _samples(job):
             break
-    curve = _extended(start.curve, measured, job)
-    return Checkpoint(bytes(booster.save_raw("ubj")), start.rounds + len(measured), curve)
+    curve = _extended(start.curve, metrics, job)
+    return Checkpoint(bytes(booster.save_raw("ubj")), start.rounds + len(metrics), curve)
 
 
 def _samples(job: TrainingJob) -> bool:
-    if "schedule" in job.parameters:  # blocks have parameters of their own
+    if "schedule" in job.parameters:  # parameters can change between blocks
         return True
     return any(job.parameters.get(name, value) != value for name, value in _UNSAMPLED.items())
 
@@ -267,13 +267,13 @@ def _round(booster: xgboost.Booster, rows: LoadedRows, number: int) -> dict[str,
     return {_OUR_NAMES.get(name[2:], name[2:]): float(value) for name, value in pairs}
 
 
-def _extended(curve: Curve, measured: Sequence[Mapping[str, float]], job: TrainingJob) -> Curve:
-    if job.metric not in measured[0]:
+def _extended(curve: Curve, metrics: Sequence[Mapping[str, float]], job: TrainingJob) -> Curve:
+    if job.metric not in metrics[0]:
         raise TrainingError(
             f"{job.name}: XGBoost did not measure {job.metric!r}",
-            f"Add it to eval_metric, which has {', '.join(measured[0])}.",
+            f"Add it to eval_metric, which has {', '.join(metrics[0])}.",
         )
-    return {name: (*curve.get(name, ()), *(m[name] for m in measured)) for name in measured[0]}
+    return {name: (*curve.get(name, ()), *(m[name] for m in metrics)) for name in metrics[0]}
 
 
 def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
@@ -298,14 +298,14 @@ def _metrics(job: TrainingJob) -> list[str]:
 
 
 def _typed(parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """The parameters as XGBoost takes them: JSON has made lists of the constraints."""
+    """Converts monotone constraints from a JSON list to the tuple that XGBoost expects."""
     if isinstance(parameters.get(_CONSTRAINTS), list):
         return {**parameters, _CONSTRAINTS: tuple(parameters[_CONSTRAINTS])}
     return dict(parameters)
 
 
 def try_parameters(text: str) -> bytes:
-    """Lets XGBoost configure itself with parameters (JSON). Raises BadInput for the first bad one.
+    """Validates JSON parameters with XGBoost. Raises BadInput for the first invalid one.
 
     Call it in a child process.
     """
@@ -313,9 +313,11 @@ def try_parameters(text: str) -> bytes:
     problem = _problem(parameters)
     for name, value in parameters.items() if problem else ():
         if _problem({name: value}) == problem:
-            raise BadInput(f"XGBoost refuses {name}={value!r}: {problem}", "Choose another value.")
+            raise BadInput(f"XGBoost rejects {name}={value!r}: {problem}", "Choose another value.")
     if problem:
-        raise BadInput(f"XGBoost refuses the parameters: {problem}", "Change them.")
+        raise BadInput(
+            f"XGBoost rejects the parameters: {problem}", "Check the model's parameters."
+        )
     return b""
 
 
@@ -325,7 +327,7 @@ def _problem(parameters: Mapping[str, Any]) -> str:
         warnings.simplefilter("always", UserWarning)
         try:
             _configured(parameters)
-        except ValueError as error:  # XGBoost's own error is one, too
+        except ValueError as error:  # includes XGBoostError
             return _reason(error)
     for warning in caught:
         if unused := _UNUSED.search(str(warning.message)):
@@ -339,7 +341,7 @@ def _reason(error: Exception) -> str:
 
 
 def _configured(parameters: Mapping[str, Any]) -> Any:
-    """XGBoost's whole configuration after these parameters, with what the data would add."""
+    """Returns XGBoost's full configuration for these parameters, using dummy data."""
     objective = str(parameters.get("objective", ""))
     classes = {"num_class": 2} if objective.startswith("multi:") else {}
     levels = {"quantile_alpha": [0.5]} if objective == "reg:quantileerror" else {}
@@ -349,12 +351,12 @@ def _configured(parameters: Mapping[str, Any]) -> Any:
 
 
 def _hint_for(unused: str) -> str:
-    first, known = unused.partition(",")[0], set(_names(_configured({})))
-    if first in _ROUNDS:
-        return "The number of rounds is an argument of the model itself: rounds."
-    if first in known:
-        return "It is incompatible with the booster or the tree method: remove it."
-    return did_you_mean(first, known, "parameters")
+    name, valid_names = unused.partition(",")[0], set(_names(_configured({})))
+    if name in _ROUNDS:
+        return "Set the number of rounds with the model's rounds argument."
+    if name in valid_names:
+        return "Remove the parameter: it is incompatible with the booster or the tree method."
+    return did_you_mean(name, valid_names, "parameters")
 
 
 def _names(config: Any) -> Iterator[str]:

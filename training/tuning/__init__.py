@@ -1,1 +1,1 @@
-"""Search for better parameters: many trainings on the same files, of which the best one counts."""
+"""Hyperparameter search: runs many trials on the same data and picks the best."""

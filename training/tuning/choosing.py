@@ -1,4 +1,4 @@
-"""Finds the best settings of a model before its ordinary run, on the data of that run."""
+"""Tunes a model's settings on a run's data, before the run trains the final model."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ FOLDER, PICTURE = "search", "trials.png"
 
 
 def choose(model: CanvasModel, inputs: RunInputs, plan: Plan, ports: Ports) -> CanvasModel:
-    """Searches, and returns the model with the settings of the best trial.
+    """Runs a search and returns the model with the best trial's settings.
 
-    The test rows play no part. The run's folder then has the ranked trials as ``trials.json``, and
-    a plot. A search that was interrupted goes on with the files that it began with.
+    The test rows are not used. Writes the ranked trials (``trials.json``) and a plot to the run's
+    folder. An interrupted search resumes with its original data files.
     """
     folder, recorder = inputs.folder / FOLDER, _Recorder()
     frame = frame_of(model.service, inputs.frames, inputs.plans)
@@ -52,17 +52,17 @@ def choose(model: CanvasModel, inputs: RunInputs, plan: Plan, ports: Ports) -> C
     except ModuleNotFoundError as error:
         data["noPlot"] = f"{error}. {install_hint(error)}"
     (inputs.folder / TRIALS).write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))
-    for big in ("data", "folds", "models", "tune"):
-        shutil.rmtree(folder / big, ignore_errors=True)
+    for subfolder in ("data", "folds", "models", "tune"):
+        shutil.rmtree(folder / subfolder, ignore_errors=True)
     return model.with_settings(ranked(trials, plan.metric)[0].parameters)
 
 
 class _Recorded(Exception):
-    """Ends the train step once it has given its job to the trainer."""
+    """Raised to abort the train step once its job has been captured."""
 
 
 class _Recorder(Trainer):
-    """Notes the job instead of training, so that any train step can be searched."""
+    """A trainer that captures the job instead of running it, so any train step can be tuned."""
 
     job: TrainingJob
 
@@ -72,7 +72,7 @@ class _Recorder(Trainer):
 
 
 def _job_of(context: RunContext, recorder: _Recorder) -> TrainingJob:
-    """What the model's train step asks of its trainer."""
+    """Returns the job that the model's train step submits to its trainer."""
     model = context.model
     dataset = (model.prepare or steps.prepare)(context)
     try:
@@ -80,17 +80,17 @@ def _job_of(context: RunContext, recorder: _Recorder) -> TrainingJob:
     except _Recorded:
         return recorder.job
     raise BadInput(
-        f"the train step of {model.family} does not use the trainer of the run",
-        "Call context.trainer.fit in it, so that its parameters can be searched.",
+        f"the train step of {model.family} does not use the run's trainer",
+        "Call context.trainer.fit in the train step, so that its parameters can be searched.",
     )
 
 
 def _kept(job: TrainingJob, folder: Path) -> TrainingJob:
-    """The job with its files in the search's folder, or with those that a search began with."""
+    """Moves the job's files to the search folder, or reuses an interrupted search's files."""
     new, data = job.train.parent, folder / "data"
-    if folder not in new.parents:  # the files are the train step's own
+    if folder not in new.parents:  # the train step manages these files
         return job
     if not data.exists():
-        new.rename(data)  # whole or not at all
+        new.rename(data)  # atomic
     shutil.rmtree(folder / "new", ignore_errors=True)
     return replace(job, train=data / job.train.name, validate=data / job.validate.name)

@@ -30,10 +30,10 @@ from tondo.training.tuning.trial import DONE, FAILED, FOLDS, Trial
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """What the trials of a search have in common.
+    """The configuration shared by all trials of a search.
 
-    Their value is that of ``metric``, which need not be the one that the job watches. ``folds`` is
-    a folder for copies of the job's files without a part of the rows.
+    Trials are scored by ``metric``, which may differ from the job's early stopping metric.
+    ``folds`` is the folder for copies of the data files with one fold removed.
     """
 
     job: TrainingJob
@@ -43,61 +43,61 @@ class Task:
 
 
 def run_trial(task: Task, trial: Trial, report: Callable[[Trial], None]) -> Trial:
-    """Trains once and returns the trial with its value, or with the reason why it has none.
+    """Runs a trial and returns it with its value or failure reason.
 
-    Reports what the trial is if it ends now, which ``report`` may bring about by an exception.
+    ``report`` receives each intermediate result and can stop the trial by raising an exception.
     """
     job, started = job_with(task.job, trial.parameters), time.perf_counter()
     watched, best = job.metric, max if job.metric in RISING else min
     seen: list[tuple[int, float]] = []
 
-    def ended(**outcome: Any) -> Trial:
+    def snapshot(**outcome: Any) -> Trial:
         seconds = round(time.perf_counter() - started, 3)
         return replace(trial, seen=tuple(seen), seconds=seconds, **outcome)
 
-    def watch(progress: Progress) -> None:
+    def on_progress(progress: Progress) -> None:
         if watched in progress.numbers:
             seen.append((progress.done, best([progress.numbers[watched], *(v for _, v in seen)])))
             score = score_text(seen[-1][1])
             reason = f"{watched} {score} after {progress.done} rounds was too far behind"
-            report(ended(rounds=progress.done, reason=reason))
+            report(snapshot(rounds=progress.done, reason=reason))
 
     try:
         if trial.fold:
             files = (job.train, job.validate)
             train, validate = (_without(file, task.folds, trial.fold) for file in files)
             job = replace(job, train=train, validate=validate)
-        fitted = task.trainer.fit(job, watch)
+        fitted = task.trainer.fit(job, on_progress)
         value = _value(fitted, job, task.metric)
-        return ended(state=DONE, value=value, rounds=fitted.best_round + 1)
+        return snapshot(state=DONE, value=value, rounds=fitted.best_round + 1)
     except Exception as error:
         if isinstance(error, TondoError) and not isinstance(error, FeatureError | TrainingError):
-            raise  # not about this trial: someone cancelled the run
+            raise  # not a trial failure: the run was canceled
         reason = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
-        return ended(state=FAILED, reason=reason.removeprefix(f"{job.name}: "))
+        return snapshot(state=FAILED, reason=reason.removeprefix(f"{job.name}: "))
 
 
 def job_with(job: TrainingJob, parameters: Mapping[str, Any]) -> TrainingJob:
-    """The job with other parameters, among which may be its rounds and its seed."""
+    """Returns the job with overridden parameters, which may include its rounds and seed."""
     settings = {name: value for name, value in parameters.items() if name in SETTINGS}
     others = {name: value for name, value in parameters.items() if name not in SETTINGS}
     return replace(job, parameters={**job.parameters, **others}, **settings)
 
 
 def _without(path: Path, folder: Path, fold: int) -> Path:
-    """Writes a file without every fifth row, unless another trial has."""
-    fewer = folder / f"{path.stem}-{fold}.parquet"
-    if not fewer.exists():
+    """Returns a copy of a data file with one fold removed, writing it on first use."""
+    fold_path = folder / f"{path.stem}-{fold}.parquet"
+    if not fold_path.exists():
         folder.mkdir(parents=True, exist_ok=True)
         table = pq.read_table(path)
-        kept = np.arange(table.num_rows) % FOLDS != fold - 1
-        with atomic_write(fewer, unique_temporary(fewer)) as temporary:
-            pq.write_table(table.filter(pa.array(kept)), temporary, compression="lz4")
-    return fewer
+        mask = np.arange(table.num_rows) % FOLDS != fold - 1
+        with atomic_write(fold_path, unique_temporary(fold_path)) as temporary:
+            pq.write_table(table.filter(pa.array(mask)), temporary, compression="lz4")
+    return fold_path
 
 
 def _value(fitted: FittedModel, job: TrainingJob, metric: str) -> float:
-    """The metric on the validation rows. Raises TrainingError if they do not determine it."""
+    """Computes the validation metric. Raises TrainingError if it is undefined."""
     rows = read_rows(job.validate)
     scores, is_retrieval = fitted.expected, job.answer.kind == "retrieval"
     if scores is None or is_retrieval:

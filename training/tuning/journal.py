@@ -1,6 +1,6 @@
-"""The journal of a search: a line for each trial that has ended, so that a crash loses none.
+"""A search's journal: one line per finished trial, so that results survive a crash.
 
-Only the process that leads the search writes it.
+Only the driver process writes to the journal.
 """
 
 from __future__ import annotations
@@ -22,49 +22,49 @@ _HINT = "Start a new search."
 
 
 class Journal:
-    """The trials of one search that have ended, by number and fold."""
+    """A search's finished trials, keyed by number and fold."""
 
     def __init__(self, path: Path, clock: Clock, about: Mapping[str, Any]) -> None:
-        """Opens the journal, or begins one.
+        """Opens or creates the journal.
 
-        ``about`` is what the values of the trials depend on. Raises Conflict if it has changed
-        since the search began.
+        ``about`` describes the inputs that trial results depend on. Raises Conflict if they have
+        changed since the search started.
         """
         self.trials: dict[tuple[int, int], Trial] = {}
         self._path, self._clock = path, clock
         self._resumed, self._before = clock.now(), 0.0
         path.parent.mkdir(parents=True, exist_ok=True)
         content = path.read_bytes() if path.exists() else b""
-        whole = content[: content.rfind(b"\n") + 1]  # a crash may have cut the last line
-        if whole != content:
-            os.truncate(path, len(whole))
-        if not whole:
+        intact = content[: content.rfind(b"\n") + 1]  # a crash may have cut the last line
+        if intact != content:
+            os.truncate(path, len(intact))
+        if not intact:
             self._append(about)
             return
         try:
-            before, *lines = map(orjson.loads, whole.splitlines())
+            header, *lines = map(orjson.loads, intact.splitlines())
             for line in lines:
                 self._recall(line)
         except (ValueError, KeyError, TypeError) as error:
             raise DamagedData(f"{path} has a line that cannot be read: {error}", _HINT) from None
-        now = orjson.loads(orjson.dumps(about, option=orjson.OPT_NON_STR_KEYS))
-        if changed := [name for name in now if before.get(name) != now[name]]:
+        current = orjson.loads(orjson.dumps(about, option=orjson.OPT_NON_STR_KEYS))
+        if changed := [name for name in current if header.get(name) != current[name]]:
             raise Conflict(
-                f"the search cannot be resumed, because this has changed: {', '.join(changed)}",
+                f"the search cannot be resumed because these inputs changed: {', '.join(changed)}",
                 _HINT,
             )
 
     def write(self, trial: Trial) -> None:
-        """Records how a trial has ended."""
+        """Records a finished trial."""
         self._append({"elapsed": self.seconds(), **asdict(trial)})
         self.trials[trial.number, trial.fold] = trial
 
     def whole(self) -> list[Trial]:
-        """The trials with all rows that have ended."""
+        """Returns the finished trials that used all rows, excluding fold reruns."""
         return [trial for trial in self.trials.values() if not trial.fold]
 
     def seconds(self) -> float:
-        """How long the search has gone on, without the time between a crash and its resumption."""
+        """Returns the elapsed search time, excluding downtime after a crash."""
         return self._before + (self._clock.now() - self._resumed) / SECOND
 
     def _append(self, data: Mapping[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""What a search is asked to do, and whether that suits the training."""
+"""Search plans and their validation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _FIXED = ("booster", "max_bin", "objective", "tree_method", *SETTINGS)
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to search, by which metric, how, and how long.
+    """A search's parameter space, metric, method and budget.
 
     ``halving`` stops hopeless trials early. ``seconds`` limits the duration of the search, and
     ``trial_seconds`` the sum over its trials.
@@ -33,36 +33,36 @@ class Plan:
 
 def generation_ends(training: CanvasModel | TrainingJob) -> list[int]:
     """The rounds after which population based training compares its members."""
-    parts = training.rounds // training.report_every
-    count = min(GENERATIONS, parts)
-    ends = [training.report_every * (parts * (place + 1) // count) for place in range(count - 1)]
+    blocks = training.rounds // training.report_every
+    count = min(GENERATIONS, blocks)
+    ends = [training.report_every * (blocks * (index + 1) // count) for index in range(count - 1)]
     return [*ends, training.rounds]
 
 
 def check_plan(plan: Plan, training: CanvasModel | TrainingJob) -> None:
-    """Raises BadInput if it does not suit the training, ModuleNotFoundError without Optuna."""
-    every = f"They are compared every {training.report_every} rounds: set report_every to less."
+    """Raises BadInput for an unusable plan, or ModuleNotFoundError if TPE lacks Optuna."""
+    hint = f"Trials are compared every {training.report_every} rounds. Lower report_every."
     generations = len(generation_ends(training))
     if plan.halving and training.rounds <= training.report_every:
-        raise BadInput(f"{training.rounds} rounds are too few to stop trials early", every)
+        raise BadInput(f"{training.rounds} rounds are too few to stop trials early", hint)
     if plan.method == "tpe":
         import optuna  # noqa: F401
     if plan.method != "pbt":
         return
     if plan.halving:
         raise BadInput(
-            "population based training replaces its worst members itself",
-            "Leave out --asha, or choose another --search.",
+            "population based training cannot be combined with successive halving",
+            "Remove --asha, or choose another --search.",
         )
     if fixed := sorted(plan.space.keys() & {*_FIXED}):
         raise BadInput(
-            f"{fixed[0]} cannot change during training, as population based training needs",
+            f"{fixed[0]} cannot change during training, which population based training requires",
             "Search it with --search tpe or random.",
         )
     if generations < 2:
-        raise BadInput(f"{training.rounds} rounds are too few for several generations", every)
+        raise BadInput(f"{training.rounds} rounds are too few for several generations", hint)
     if plan.trials < 2 * generations:
         raise BadInput(
             "population based training needs several members in each generation",
-            f"Give at least {2 * generations} trials; 50 are usual.",
+            f"Use at least {2 * generations} trials; 50 is typical.",
         )

@@ -1,4 +1,4 @@
-"""What a search may try: ranges such as ``2..8`` and ``0.01..0.3:log``, and lists of values."""
+"""Search spaces: ranges such as ``2..8`` and ``0.01..0.3:log``, and lists of values."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from tondo.features.errors import BadInput
 from tondo.features.values.yaml_text import as_json, read_yaml_text
 
 _RANGE = re.compile(r"\s*(\S+?)\.\.(\S+?)(?::(\w+))?\s*")
-_HINT = "Write a range like 2..8 or 0.01..0.3:log, or values like hist,approx."
+_HINT = "Use a range like 2..8 or 0.01..0.3:log, or values like hist,approx."
 SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
-"""Settings of a training that are no parameters of its framework."""
+"""Training settings that are not framework parameters."""
 _NEVER_SEARCHED = frozenset({"baselines", "train_until", "validate_until", "test_until"})
 
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """The numbers from ``low`` to ``high``, both included; whole ones if both are whole.
+    """An inclusive numeric range, limited to integers if both bounds are integers.
 
     With ``log``, each order of magnitude is equally likely.
     """
@@ -42,24 +42,24 @@ class Range:
         return self.low, self.high
 
     def steps(self) -> list[Any]:
-        """Some numbers from the lowest to the highest."""
+        """Returns up to 16 values spaced evenly on the range's scale."""
         spread = np.geomspace if self.log else np.linspace
         return list(dict.fromkeys(self.nearest(float(n)) for n in spread(self.low, self.high, 16)))
 
     def draw(self, random: np.random.Generator) -> Any:
-        """A random number of the range."""
+        """Samples a value from the range."""
         half = 0.5 if self.is_whole else 0.0  # so that the ends are as likely as the rest
         low, high = self.low - half, self.high + half
         if self.log:
-            drawn = math.exp(random.uniform(math.log(low), math.log(high)))
+            sample = math.exp(random.uniform(math.log(low), math.log(high)))
         else:
-            drawn = random.uniform(low, high)
-        return self.nearest(drawn)
+            sample = random.uniform(low, high)
+        return self.nearest(sample)
 
     def nearest(self, value: float) -> Any:
-        """The number of the range that is closest to the value."""
-        kept = min(max(value, self.low), self.high)
-        return round(kept) if self.is_whole else kept
+        """Clamps a value to the range, rounding it for an integer range."""
+        clamped = min(max(value, self.low), self.high)
+        return round(clamped) if self.is_whole else clamped
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class Choice:
     values: tuple[Any, ...]
 
     def ends(self) -> tuple[Any, ...]:
-        """All values, because each may be wrong in its own way."""
+        """Returns all values, since each must be validated separately."""
         return self.values
 
     def steps(self) -> list[Any]:
@@ -86,9 +86,9 @@ Space = Mapping[str, Option]
 
 
 def read_space(texts: Mapping[str, Any]) -> tuple[dict[str, Option], dict[str, str]]:
-    """Separates what is to be searched from settings with a single value, which are returned as is.
+    """Splits settings into a search space and fixed values, which are returned unparsed.
 
-    Raises BadInput for a range that has no numbers.
+    Raises BadInput for an invalid or empty range.
     """
     options = {name: _option(name, str(text)) for name, text in texts.items()}
     space = {name: option for name, option in options.items() if option is not None}
@@ -99,8 +99,8 @@ def ends_of(space: Space) -> list[dict[str, Any]]:
     """A few sets of parameters that together have every extreme value of the space."""
     count = max((len(option.ends()) for option in space.values()), default=0)
     return [
-        {name: option.ends()[place % len(option.ends())] for name, option in space.items()}
-        for place in range(count)
+        {name: option.ends()[index % len(option.ends())] for name, option in space.items()}
+        for index in range(count)
     ]
 
 
@@ -122,12 +122,12 @@ def _range(name: str, text: str) -> Range:
     if match is None or low is None or high is None or match[3] not in (None, "log"):
         raise BadInput(f"{name}={text} is not a range of numbers", _HINT)
     if name in SETTINGS and not (isinstance(low, int) and isinstance(high, int)):
-        raise BadInput(f"{name}={text} has fractions", "Write whole numbers, such as 100..1000.")
+        raise BadInput(f"{name}={text} is not an integer range", "Use integers, such as 100..1000.")
     if low >= high:
-        raise BadInput(f"{name}={text} has no numbers", f"Write the smaller end first: {_HINT[6:]}")
+        raise BadInput(f"{name}={text} is an empty range", f"Put the lower bound first. {_HINT}")
     if match[3] and low <= 0:
-        what = f"{name}={text} has no logarithm at {low}"
-        raise BadInput(what, "Begin above 0, or leave out :log.")
+        message = f"{name}={text} cannot start a log scale at {low}"
+        raise BadInput(message, "Start above 0, or remove :log.")
     return Range(low, high, log=bool(match[3]))
 
 

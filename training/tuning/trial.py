@@ -1,4 +1,4 @@
-"""The trainings of a search, ranked, and how far to trust the order."""
+"""Search trials, their ranking, and noise estimates."""
 
 from __future__ import annotations
 
@@ -18,17 +18,18 @@ from tondo.training.results import TuningSummary
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
 TRIALS = "trials.json"
 FOLDS = 5
-"""The best trials are trained again without each of so many parts of the rows."""
+"""The number of jackknife folds. The best trials are rerun once without each fold."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
     """A set of parameters and its value: the model's metric on the validation rows.
 
-    ``rounds`` is the number of rounds that the best model has. ``seen`` has the best value so far
-    of the metric that training watches, after some numbers of rounds. ``reason`` says why the trial
-    was stopped or failed. With a ``fold`` above 0, one part of the rows was left out, to see how
-    much the value depends on them.
+    Attributes:
+        rounds: The number of rounds in the best model.
+        seen: (round, best value so far) pairs for the monitored metric.
+        reason: Why the trial was stopped or failed.
+        fold: The fold that was omitted to estimate noise, or 0 if all rows were used.
     """
 
     number: int
@@ -47,14 +48,14 @@ Trials = Mapping[tuple[int, int], Trial]
 
 
 def ranked(trials: Trials, metric: str) -> list[Trial]:
-    """The trials with all rows that ran to their end, the best first; of equals the earliest."""
+    """Returns the completed full-data trials, best first. Ties go to the earlier trial."""
     sign = -1 if metric in RISING else 1
-    done = [t for t in trials.values() if not t.fold and t.state == DONE and t.value is not None]
-    return sorted(done, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
+    scored = [t for t in trials.values() if not t.fold and t.state == DONE and t.value is not None]
+    return sorted(scored, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
 
 
 def summary(trials: Trials, metric: str) -> TuningSummary:
-    """All trials as data, the best first, then those without a value that counts.
+    """Summarizes all trials, best first, followed by stopped and failed trials.
 
     ``noise`` is the standard error of a value. ``alike`` lists the trials that are as good as the
     best one: they differ from it by no more than twice the standard error of the difference.
@@ -89,20 +90,20 @@ def _is_alike(trials: Trials, best: Trial, other: Trial) -> bool:
 
 
 def standard_error(values: Sequence[float]) -> float | None:
-    """The standard error by the jackknife, from one value for each part that was left out."""
+    """Returns the jackknife standard error from one value per fold, or None if any is missing."""
     if len(values) < FOLDS:
         return None
     return math.sqrt((FOLDS - 1) * float(np.var(values)))
 
 
 def fold_values(trials: Trials, number: int) -> list[float]:
-    """The values of a trial without each part of the rows; fewer if some could not be measured."""
+    """Returns a trial's value for each omitted fold, skipping folds without a result."""
     folds = (trials.get((number, fold)) for fold in range(1, FOLDS + 1))
     return [t.value for t in folds if t is not None and t.value is not None]
 
 
 def found_trials(folder: Path) -> TuningSummary:
-    """The ranked trials of a run; see ``summary``."""
+    """Reads a run's trial summary from its folder."""
     trials: TuningSummary = orjson.loads((folder / TRIALS).read_bytes())
     return trials
 

@@ -1,1 +1,1 @@
-"""Estimators of scikit-learn: converted to ONNX, and read from pickles."""
+"""Converts scikit-learn estimators to ONNX and loads them from pickles."""

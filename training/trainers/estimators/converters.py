@@ -1,4 +1,4 @@
-"""Lets ONNX stand for the estimators of XGBoost and LightGBM inside of scikit-learn's pipelines."""
+"""ONNX converters for XGBoost and LightGBM estimators in scikit-learn pipelines."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ def register_boosters() -> None:
         if is_missing(library):
             continue
         module = import_module(library)
-        place = f"onnxmltools.convert.{library}.operator_converters"
+        package = f"onnxmltools.convert.{library}.operator_converters"
         name = "XGBoost" if library == "xgboost" else "LightGbm"
-        convert = getattr(import_module(f"{place}.{name}"), f"convert_{library}")
+        convert = getattr(import_module(f"{package}.{name}"), f"convert_{library}")
         update_registered_converter(
             getattr(module, classifier),
             f"{name}{classifier}",
@@ -49,22 +49,22 @@ def register_boosters() -> None:
 
 
 def _mend_histograms() -> None:
-    """Lets skl2onnx convert histogram boosting: it writes a bool where ONNX takes only numbers."""
+    """Patches skl2onnx's histogram boosting converter, which writes a bool instead of an int."""
     from skl2onnx.common import tree_ensemble
 
     add_node = tree_ensemble.add_node
 
-    def added(*arguments: Any, nodes_missing_value_tracks_true: Any = 0, **named: Any) -> None:
+    def wrapper(*args: Any, nodes_missing_value_tracks_true: Any = 0, **kwargs: Any) -> None:
         missing = int(nodes_missing_value_tracks_true or 0)
-        add_node(*arguments, nodes_missing_value_tracks_true=missing, **named)
+        add_node(*args, nodes_missing_value_tracks_true=missing, **kwargs)
 
-    tree_ensemble.add_node = added
+    tree_ensemble.add_node = wrapper
 
 
 def route_missing_values(model: Any, estimator: Any) -> None:
     """Sends missing values down the same branches in ONNX as in a tree or a forest.
 
-    skl2onnx leaves out the direction that scikit-learn has chosen for each node.
+    skl2onnx omits the direction that scikit-learn has chosen for each node.
     """
     members = getattr(estimator, "estimators_", [estimator])
     nodes = [node for node in model.graph.node if node.op_type.startswith("TreeEnsemble")]

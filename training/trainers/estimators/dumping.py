@@ -1,4 +1,4 @@
-"""Writes the pickle that a model's own process reads."""
+"""Pickles an estimator for loading in a separate model process."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def dump_estimator(estimator: Any, file: Path) -> None:
     except ImportError:  # joblib has its own copy before version 1.6
         from joblib.externals import cloudpickle
     with ExitStack() as stack:
-        # Its neighbours too, because it may call helpers that it imports from them.
+        # Include the project's other modules, since custom code may import helpers from them.
         for module in _modules_near(local):
             cloudpickle.register_pickle_by_value(module)
             stack.callback(cloudpickle.unregister_pickle_by_value, module)

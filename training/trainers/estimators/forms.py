@@ -1,4 +1,4 @@
-"""Works out the types and the values of the columns that an estimator was fitted on."""
+"""Infers the column types and categories that an estimator was fitted on."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from tondo.training.package.structure.ubjson import read_ubjson
 from tondo.training.trainers.estimators.readers import Reader, readers_behind_code
 
 Form = dict[str, Any]
-"""The type of a column, as ``typed`` in ``own_code.estimator`` reads it."""
+"""A column's input type, in the format that ``own_code.estimator`` expects."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Forms:
-    """The columns for an estimator, the forms of those that need one, and remarks about them."""
+    """An estimator's columns, any special input types by column name, and import remarks."""
 
     columns: tuple[MatrixColumn, ...]
     by_name: Mapping[str, Form]
@@ -52,27 +52,32 @@ def forms_of(
     pandas = dict(pair for reader in readers for pair in _pandas_categories(reader, by_name, rows))
     form: Form | None
     for name, column in by_name.items():
-        own = [reader for reader in readers if name in reader.names]
+        column_readers = [reader for reader in readers if name in reader.names]
         if name in pandas:
             column = as_categories(column, pandas[name], rows)
-            form = _spelled("category", column, pandas[name]) | _category_options(own, name)
+            form = _spelled("category", column, pandas[name]) | _category_options(
+                column_readers, name
+            )
             remarks.append(unknown_categories_remark(column, form["texts"], rows))
         elif name in encoded:
-            column, form = _encoded(column, encoded[name], own, rows)
-            if encoded[name].dtype != np.float32:  # which match only after rounding
-                known = (form or {}).get("texts", encoded[name].tolist())
-                remarks.append(unknown_categories_remark(column, known, rows))
+            column, form = _encoded(column, encoded[name], column_readers, rows)
+            if encoded[name].dtype != np.float32:  # float32 categories match only after rounding
+                categories = (form or {}).get("texts", encoded[name].tolist())
+                remarks.append(unknown_categories_remark(column, categories, rows))
             if len({each is None for each in encoded[name] if _is_missing(each)}) > 1:
-                remarks.append(f"it tells None from NaN in {name}, and gets NaN if that is missing")
+                remarks.append(
+                    f"the model distinguishes None from NaN in {name}; missing values are passed "
+                    "as NaN"
+                )
         else:
             if signature.get(name) in ("integer", "long", "float", "double"):
                 column = as_numbers(column, rows)
-            elif signature.get(name) == "string" and not all(map(_reads_numbers, own)):
+            elif signature.get(name) == "string" and not all(map(_reads_numbers, column_readers)):
                 column = as_texts(column, rows)
-            column, form = _plain(column, own, rows)
+            column, form = _plain(column, column_readers, rows)
             if name in signature and rows.dtype(column) in NUMERIC:
                 dtype = "int" if column.conversion else rows.dtype(column)  # codes as text
-                form = _signed(signature[name], dtype, own) or form
+                form = _signed(signature[name], dtype, column_readers) or form
             if form and form["dtype"] == "int64":
                 column = as_type(column, "int64", rows)
         converted.append(column)
@@ -82,20 +87,20 @@ def forms_of(
 
 
 def encoder_categories(readers: Sequence[Reader]) -> dict[str, Any]:
-    """The array of categories that encoders know for each column, with None or NaN if they do."""
-    known: dict[str, Any] = {}
+    """Returns each column's encoder categories, including None or NaN if seen in training."""
+    by_column: dict[str, Any] = {}
     for reader in readers:
         for name, categories in _encoders(reader):
-            if name in known:
-                new = [each for each in categories.tolist() if each not in known[name].tolist()]
-                categories = np.append(known[name], np.array(new, categories.dtype))
+            if name in by_column:
+                new = [each for each in categories.tolist() if each not in by_column[name].tolist()]
+                categories = np.append(by_column[name], np.array(new, categories.dtype))
             if name is not None:
-                known[name] = categories
-    return known
+                by_column[name] = categories
+    return by_column
 
 
 def notable_values(readers: Sequence[Reader]) -> dict[str, list[Any]]:
-    """For each column, the values that mean something special: categories, and missing values."""
+    """Returns each column's special values: categories and missing-value markers."""
     values = defaultdict[str, list[Any]](list)
     for name, categories in encoder_categories(readers).items():
         values[name] += [each for each in categories.tolist() if not _is_missing(each)]
@@ -170,12 +175,12 @@ def _pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
 
 
 def lightgbm_text(model: Any) -> str:
-    """The model file of an estimator or a booster of LightGBM, up to its best round."""
+    """Returns the model text of a LightGBM estimator or booster, up to its best round."""
     return str(getattr(model, "booster_", model).model_to_string())
 
 
 def xgboost_booster(model: Any) -> Any:
-    """The booster of an estimator of XGBoost, or the booster itself."""
+    """Returns an XGBoost estimator's booster. A booster is returned unchanged."""
     return model.get_booster() if hasattr(model, "get_booster") else model
 
 
@@ -202,14 +207,14 @@ def _encoders(reader: Reader) -> Iterator[tuple[str | None, Any]]:
 def _pandas_categories(
     reader: Reader, columns: Mapping[str, MatrixColumn], rows: FamilyRows
 ) -> Iterator[tuple[str, list[Any]]]:
-    """The columns that XGBoost or LightGBM got as pandas categories, with those."""
+    """Yields each pandas categorical column seen by XGBoost or LightGBM, with its categories."""
 
     def column(index: int) -> MatrixColumn | None:
         return columns.get(_name(reader, index) or "")
 
     def texts(index: int) -> list[Any]:
-        found = column(index)
-        return [] if found is None else rows.distinct(found)
+        matched = column(index)
+        return [] if matched is None else rows.distinct(matched)
 
     stored: Mapping[int, list[Any]] = {}
     if reader.library == "lightgbm":
@@ -222,7 +227,7 @@ def _pandas_categories(
         for index in xgboost_files.category_splits(learner) - stored.keys():
             if (name := _name(reader, index)) and learner.get("feature_names"):
                 raise BadInput(
-                    f"the model splits {name} by category, and does not say what its codes mean",
+                    f"the model splits {name} by category, but does not store the category names",
                     "Fit it on pandas categories with XGBoost 3.1 or later, which saves their "
                     "names.",
                 )
@@ -249,19 +254,21 @@ def _spelled(dtype: str, column: MatrixColumn, categories: Sequence[Any]) -> For
 def _encoded(
     column: MatrixColumn, categories: Any, readers: Sequence[Reader], rows: FamilyRows
 ) -> tuple[MatrixColumn, Form | None]:
-    """A column that an encoder reads, which compares values by their type too."""
+    """Converts an encoder's input column. Encoders compare types as well as values."""
     values = categories.tolist()
-    known = [each for each in values if not _is_missing(each)]
+    non_null = [each for each in values if not _is_missing(each)]
     has_nan = any(each != each for each in values)
     is_none = _imputes_none(readers) or (None in values and not has_nan)
-    if any(isinstance(each, str) for each in known) or (rows.dtype(column) == TEXT and not known):
-        known = [each for each in known if isinstance(each, str)]
+    if any(isinstance(each, str) for each in non_null) or (
+        rows.dtype(column) == TEXT and not non_null
+    ):
+        non_null = [each for each in non_null if isinstance(each, str)]
         if rows.dtype(column) == TEXT:
             return column, {"dtype": "object", "none": is_none}
-        column = as_categories(column, known, rows)
-        return column, {**_spelled("object", column, known), "none": is_none}
+        column = as_categories(column, non_null, rows)
+        return column, {**_spelled("object", column, non_null), "none": is_none}
     column = as_numbers(column, rows)
-    integers = {each for each in known if isinstance(each, int)}
+    integers = {each for each in non_null if isinstance(each, int)}
     if len(set(map(float, integers))) < len(integers):  # float64 cannot tell these ids apart
         raise BadInput(
             f"the model's categories of {column.name} need more digits than float64 has",
@@ -275,7 +282,7 @@ def _encoded(
 def _plain(
     column: MatrixColumn, readers: Sequence[Reader], rows: FamilyRows
 ) -> tuple[MatrixColumn, Form | None]:
-    """A column whose values the estimator does not list."""
+    """Converts a column for which the estimator stores no categories."""
     dtype = rows.dtype(column)
     if dtype == TEXT and readers and all(map(_reads_numbers, readers)):
         return as_numbers(column, rows), None
@@ -292,7 +299,7 @@ def _plain(
 
 
 def _signed(kind: str, dtype: str, readers: Sequence[Reader]) -> Form | None:
-    """The form of numbers whose type in MLflow is ``kind``, if it matters and loses no value."""
+    """Returns the input type for MLflow type ``kind``, or None if irrelevant or lossy."""
     if kind == "float":
         return {"dtype": "float32"}
     if not any(reader.runs_user_code for reader in readers):
@@ -316,11 +323,11 @@ def _reads_numbers(reader: Reader) -> bool:
 def _knows_none_behind_code(
     column: MatrixColumn, readers: Sequence[Reader], rows: FamilyRows
 ) -> bool:
-    """Whether None, or its text, got through the user's own code to a later step in training."""
-    behind = [reader for reader in readers_behind_code(readers) if column.name in reader.names]
-    texts = {str(each) for each in encoder_categories(behind).get(column.name, ())}
+    """Whether None or "None" passed through custom code to a later step during training."""
+    downstream = [reader for reader in readers_behind_code(readers) if column.name in reader.names]
+    texts = {str(each) for each in encoder_categories(downstream).get(column.name, ())}
     is_category = "None" in texts and "nan" not in texts and "None" not in rows.distinct(column)
-    return is_category or _imputes_none(behind)
+    return is_category or _imputes_none(downstream)
 
 
 def _imputes_none(readers: Sequence[Reader]) -> bool:

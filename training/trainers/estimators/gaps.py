@@ -1,4 +1,4 @@
-"""Puts medians in the place of missing numbers for estimators that have no answer without them."""
+"""Median imputation for estimators that cannot handle missing values."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ _ROWS = 1_000
 def needed_numbers(
     dataset: Dataset, reference: Reference, codes: Container[str]
 ) -> dict[str, float]:
-    """The numbers that an estimator cannot do without, with their medians in the training rows.
+    """Returns the training median of each numeric column that the estimator requires.
 
-    For the columns of ``codes``, that is a value which occurs.
+    For columns in ``codes``, the median is always an observed value.
     """
     train = FamilyRows(dataset.plan, dataset.train.table)
     medians = {
@@ -41,14 +41,14 @@ def needed_numbers(
         for column in dataset.inputs
         if train.dtype(column) in NUMERIC
     }
-    # The row with the fewest gaps, because a missing text may make it fail too.
+    # Use the most complete row, because a missing string can also make the estimator fail.
     rows = frame_of_values(dataset.plan, dataset.inputs, train.table.slice(0, _ROWS))
-    whole = rows.iloc[[int(rows.isna().sum(axis=1).argmin())]].copy()
+    base_row = rows.iloc[[int(rows.isna().sum(axis=1).argmin())]].copy()
     for name, median in medians.items():
-        whole[name] = median
+        base_row[name] = median
 
     def is_needed(*names: str) -> bool:
-        row = whole.copy()
+        row = base_row.copy()
         row[list(names)] = np.nan
         try:
             return not np.isfinite(reference.answers(row)).all()
@@ -62,14 +62,14 @@ def needed_numbers(
 
 def _median(values: Floats, *, is_code: bool) -> float:
     """The median of the values that are not missing; 0 if all are."""
-    known = values[~np.isnan(values)]
-    if not known.size:
+    observed = values[~np.isnan(values)]
+    if not observed.size:
         return 0.0
-    return float(np.quantile(known, 0.5, method="lower") if is_code else np.median(known))
+    return float(np.quantile(observed, 0.5, method="lower") if is_code else np.median(observed))
 
 
 def filled(dataset: Dataset, values: dict[str, float]) -> Dataset:
-    """The same, with these values where the columns of these names have none."""
+    """Returns the dataset with missing values replaced by ``values``, keyed by column name."""
     types = output_types(dataset.plan)
 
     def fill(column: MatrixColumn) -> MatrixColumn:
@@ -84,8 +84,8 @@ def filled(dataset: Dataset, values: dict[str, float]) -> Dataset:
     # An imported estimator may have its own names for the inputs.
     columns = [fill(column) if _is_input(column, dataset) else column for column in dataset.columns]
     prepare = compile_table(dataset.plan, columns)
-    other = dataset.reading(columns, lambda part: prepare(part.table))
-    return replace(other, inputs=tuple(fill(column) for column in dataset.inputs))
+    imputed = dataset.reading(columns, lambda part: prepare(part.table))
+    return replace(imputed, inputs=tuple(fill(column) for column in dataset.inputs))
 
 
 def _is_input(column: MatrixColumn, dataset: Dataset) -> bool:

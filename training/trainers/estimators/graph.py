@@ -1,7 +1,7 @@
-"""Turns a fitted scikit-learn pipeline that selects columns by name into an ONNX model.
+"""Converts a fitted scikit-learn pipeline that selects columns by name to ONNX.
 
-Its numbers are converted as they are. What it makes of texts is looked up: each transformer is
-asked once for every text that it can tell from others.
+Numeric transformers are converted directly. String transformers become lookup tables, built by
+running each transformer on every string that it can distinguish.
 """
 
 from __future__ import annotations
@@ -26,26 +26,30 @@ Typed = Callable[[Any], Any]
 """Converts a data frame to the types that an estimator was fitted on."""
 _MATRIX = "matrix"
 _MOST_CELLS = 5_000_000
-"""The most numbers in the tables of a model."""
+"""The maximum number of cells in a lookup table."""
 _VARIED_TEXTS = 20
 
 
 class NotConvertible(BadInput):
-    """ONNX cannot stand for a pipeline; the message says why."""
+    """Raised when a pipeline has no ONNX equivalent.
+
+    The message is stored in the model package, so rewording it changes the digest of rebuilt
+    versions.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Graph:
-    """An ONNX model of a matrix, and the columns of the matrix: for texts, those that it knows."""
+    """An ONNX model and its input columns, each with its categories (None if numeric)."""
 
     model: bytes
     columns: Mapping[str, Sequence[str] | None]
 
 
 def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: Typed) -> Graph:
-    """Converts an estimator of numbers, or a pipeline whose first step is a ColumnTransformer.
+    """Converts a numeric estimator, or a pipeline that starts with a ColumnTransformer.
 
-    ``frame`` has some rows, and ``texts`` all known texts of each column of texts. Raises
+    ``frame`` holds sample rows, and ``texts`` maps each string column to its known values. Raises
     NotConvertible.
     """
     from sklearn.compose import ColumnTransformer
@@ -60,27 +64,27 @@ def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], type
         return Graph(model.SerializeToString(), dict.fromkeys(names))
     parts = [*_parts(steps[0], frame, texts, typed)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
-    places = {name: place for place, name in enumerate(columns)}
-    builder = _Builder(len(places))
+    positions = {name: position for position, name in enumerate(columns)}
+    builder = _Builder(len(positions))
     for part in parts:
-        builder.add(part, [places[name] for name in part.names])
+        builder.add(part, [positions[name] for name in part.names])
     body = converted(Pipeline(pipeline.steps[1:]), builder.width)
     return Graph(builder.joined(body), {name: texts.get(name) for name in columns})
 
 
 def text_steps(pipeline: Any, texts: Container[str]) -> dict[str, tuple[Any, int]]:
-    """The transformers that ``graph_of`` replaces by tables, with their numbers of columns."""
+    """Returns the transformers that become lookup tables, with their input column counts."""
     first = pipeline.steps[0][1] if hasattr(pipeline, "steps") else None
-    known, steps = list(getattr(first, "feature_names_in_", ())), {}
-    for name, transformer, selected in getattr(first, "transformers_", ()) if known else ():
-        names = selected_names(selected, known)
+    all_names, steps = list(getattr(first, "feature_names_in_", ())), {}
+    for name, transformer, selected in getattr(first, "transformers_", ()) if all_names else ():
+        names = selected_names(selected, all_names)
         if any(each in texts for each in names):
             steps[name] = transformer, len(names)
     return steps
 
 
 def _without_names(estimator: Any) -> Any:
-    """A copy of a booster without the names of its columns, which its converter does not know."""
+    """Returns a copy of a booster without feature names, which the converter cannot handle."""
     if not hasattr(estimator, "get_booster"):
         return estimator
     bare = deepcopy(estimator)
@@ -90,9 +94,9 @@ def _without_names(estimator: Any) -> Any:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Part:
-    """A transformer with its columns, and how many numbers it makes of them.
+    """A transformer with its input columns and output width.
 
-    ``tables`` has what it makes of each text of each column.
+    ``tables`` holds one lookup table per string column.
     """
 
     names: Sequence[str]
@@ -111,17 +115,17 @@ def _parts(
             continue
         if name in weights:
             raise NotConvertible(f"{name} has a weight")
-        known = [each for each in names if each in texts]
-        if known and len(known) < len(names):
+        text_columns = [each for each in names if each in texts]
+        if text_columns and len(text_columns) < len(names):
             raise NotConvertible(f"{name} reads numbers together with texts")
-        if known:
+        if text_columns:
             tables = _tables(name, transformer, selected, frame, texts, names, typed)
             yield _Part(names, transformer, tables[0].shape[1], tables)
         elif isinstance(transformer, str):  # passthrough
             yield _Part(names, None, len(names))
         else:
-            some = _dense(transformer.transform(typed(frame[names].iloc[:1])))
-            yield _Part(names, transformer, some.shape[1])
+            sample = _dense(transformer.transform(typed(frame[names].iloc[:1])))
+            yield _Part(names, transformer, sample.shape[1])
 
 
 def _tables(
@@ -133,43 +137,45 @@ def _tables(
     names: Sequence[str],
     typed: Typed,
 ) -> list[Floats]:
-    """What a transformer makes of each text of each column, with zeros for that of other columns.
+    """Builds one lookup table per column, with zeros in the outputs of the other columns.
 
-    The last rows are those of any other text, and of a missing one.
+    The last two rows of each table are for unknown and missing strings.
     """
     if isinstance(transformer, str):
         raise NotConvertible(f"{name} passes texts on")
-    chosen: Any = selected if isinstance(selected, str) else list(names)
-    first, made = frame[list(names)].iloc[:1], list[Floats]()
+    selector: Any = selected if isinstance(selected, str) else list(names)
+    base_row, tables = frame[list(names)].iloc[:1], list[Floats]()
     for column in names:
         probes = _unknown(texts[column])
         values = [*probes, *texts[column], OTHER, np.nan]
-        rows = first.iloc[np.zeros(len(values), int)].reset_index(drop=True)
+        rows = base_row.iloc[np.zeros(len(values), int)].reset_index(drop=True)
         rows[column] = np.array(values, object)
         try:
-            made.append(_dense(transformer.transform(typed(rows)[chosen])))
+            tables.append(_dense(transformer.transform(typed(rows)[selector])))
         except (ValueError, TypeError) as error:
             raise NotConvertible(f"{name} cannot transform an unknown or missing text") from error
-        new, made[-1] = np.split(made[-1], [len(probes)])
-        if not np.array_equal(new, np.broadcast_to(made[-1][-2], new.shape), equal_nan=True):
+        unseen, tables[-1] = np.split(tables[-1], [len(probes)])
+        if not np.array_equal(
+            unseen, np.broadcast_to(tables[-1][-2], unseen.shape), equal_nan=True
+        ):
             raise NotConvertible(f"{name} reads the words of texts, or cleans them")
-    own = [np.any(table != table[0], axis=0) for table in made]
-    if np.sum(own, axis=0).max(initial=0) > 1:
+    masks = [np.any(table != table[0], axis=0) for table in tables]
+    if np.sum(masks, axis=0).max(initial=0) > 1:
         raise NotConvertible(f"{name} combines several texts")
-    constant = ~np.any(own, axis=0)
-    own[0] = own[0] | constant
-    return [np.where(mine, table, 0.0) for table, mine in zip(made, own, strict=True)]
+    constant = ~np.any(masks, axis=0)
+    masks[0] = masks[0] | constant
+    return [np.where(mask, table, 0.0) for table, mask in zip(tables, masks, strict=True)]
 
 
 def _unknown(texts: Sequence[str]) -> list[str]:
-    """Texts that resemble the known ones, as a step that cleans or splits texts would notice."""
-    known, some = {*texts}, texts[:: max(1, len(texts) // _VARIED_TEXTS)]
-    made = [f"{a} {b}" for a, b in pairwise(some)]
-    for text in some:
-        made += [text.upper(), text.lower(), text.title(), text[:-1], text[1:]]
-        made += [f"{text}{end}" for end in ("s", " ", ".", "\u0301")]
-        made += [f"{start}{text}" for start in ("x", " ", "0")]
-    return [text for text in dict.fromkeys(made) if text not in known]
+    """Returns variants of the known strings, to detect steps that normalize or tokenize text."""
+    vocabulary, sample = {*texts}, texts[:: max(1, len(texts) // _VARIED_TEXTS)]
+    variants = [f"{a} {b}" for a, b in pairwise(sample)]
+    for text in sample:
+        variants += [text.upper(), text.lower(), text.title(), text[:-1], text[1:]]
+        variants += [f"{text}{end}" for end in ("s", " ", ".", "\u0301")]
+        variants += [f"{start}{text}" for start in ("x", " ", "0")]
+    return [text for text in dict.fromkeys(variants) if text not in vocabulary]
 
 
 def _dense(values: Any) -> Floats:
@@ -178,7 +184,7 @@ def _dense(values: Any) -> Floats:
 
 
 class _Builder:
-    """Puts the parts of a graph together; ``width`` is how many numbers they make of a row."""
+    """Assembles an ONNX graph from transformers. ``width`` is their total output width."""
 
     def __init__(self, columns: int) -> None:
         self.width = 0
@@ -189,7 +195,7 @@ class _Builder:
         self._outputs: list[str] = []
 
     def add(self, part: _Part, places: Sequence[int]) -> None:
-        """Adds what a transformer makes of some columns of the matrix."""
+        """Adds the nodes that apply a transformer to the given matrix columns."""
         self.width += part.width
         if part.tables:
             self._look_up(part.tables, places)
@@ -203,12 +209,12 @@ class _Builder:
         self._outputs.append(values)
 
     def _transformed(self, transformer: Any, values: str) -> str:
-        """What a transformer makes of numbers."""
+        """Adds the nodes for a numeric transformer and returns the name of their output."""
         if type(transformer).__name__ == "SimpleImputer" and not transformer.add_indicator:
-            known = transformer.statistics_.astype(np.float64)
-            if not np.isnan(known).any() and np.isnan(transformer.missing_values):
+            fill_values = transformer.statistics_.astype(np.float64)
+            if not np.isnan(fill_values).any() and np.isnan(transformer.missing_values):
                 missing = self._node("IsNaN", values)
-                return self._node("Where", missing, self._constant(known), values)
+                return self._node("Where", missing, self._constant(fill_values), values)
         model = converted(transformer, transformer.n_features_in_, is_exact=True)
         model = compose.add_prefix(model, f"part{len(self._graphs)}_")
         self._graphs.append(model.graph)
@@ -217,7 +223,7 @@ class _Builder:
         return str(model.graph.output[0].name)
 
     def joined(self, body: Any) -> bytes:
-        """The whole model; ``body`` reads what the parts make."""
+        """Returns the serialized model, with the transformers' outputs feeding into ``body``."""
         body = compose.add_prefix(body, "body_")
         joined = [
             helper.make_node("Concat", self._outputs, ["joined"], axis=1),
@@ -240,20 +246,22 @@ class _Builder:
         onnx.checker.check_model(model)
         return bytes(model.SerializeToString())
 
-    def _look_up(self, tables: Sequence[Floats], places: Sequence[int]) -> None:
-        found = []
-        for table, place in zip(tables, places, strict=True):
+    def _look_up(self, tables: Sequence[Floats], positions: Sequence[int]) -> None:
+        lookups = []
+        for table, position in zip(tables, positions, strict=True):
             if table.size > _MOST_CELLS:
                 raise NotConvertible(f"it makes {table.size:,} numbers of texts")
-            code = self._node("Gather", _MATRIX, self._constant(np.array(place, np.int64)), axis=1)
+            code = self._node(
+                "Gather", _MATRIX, self._constant(np.array(position, np.int64)), axis=1
+            )
             missing = self._constant(np.array(len(table) - 1, np.float32))
-            known = self._node("Where", self._node("IsNaN", code), missing, code)
-            index = self._node("Cast", known, to=TensorProto.INT64)
+            filled_code = self._node("Where", self._node("IsNaN", code), missing, code)
+            index = self._node("Cast", filled_code, to=TensorProto.INT64)
             rows = self._constant(table)
-            found.append(self._node("Gather", rows, index, axis=0))
-        total = found[0]
-        for each in found[1:]:
-            total = self._node("Add", total, each)
+            lookups.append(self._node("Gather", rows, index, axis=0))
+        total = lookups[0]
+        for lookup in lookups[1:]:
+            total = self._node("Add", total, lookup)
         self._outputs.append(total)
 
     def _constant(self, values: Any) -> str:
@@ -268,7 +276,7 @@ class _Builder:
 
 
 def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
-    """An ONNX model of an estimator that reads numbers: float32, or float64 if it ``is_exact``.
+    """Converts a numeric estimator to ONNX, with float64 inputs if ``is_exact``, else float32.
 
     Raises NotConvertible.
     """
@@ -286,7 +294,7 @@ def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
     kind = [("X", (DoubleTensorType if is_exact else FloatTensorType)([None, columns]))]
     try:
         model = to_onnx(estimator, initial_types=kind, options=options, target_opset=OPSET)
-    except Exception as error:  # each converter has errors of its own
+    except Exception as error:  # each converter raises different errors
         raise NotConvertible(f"{type(last).__name__} has no ONNX equivalent") from error
     if model.functions:
         raise NotConvertible(f"{type(last).__name__} needs functions in ONNX")
@@ -295,12 +303,14 @@ def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
 
 
 def _in_order(nodes: Sequence[Any], matrix: str) -> list[Any]:
-    """The nodes, each after those whose results it reads."""
-    made = {name for node in nodes for name in node.output}
-    known, waiting, ordered = {matrix}, list(nodes), list[Any]()
+    """Sorts nodes topologically."""
+    outputs = {name for node in nodes for name in node.output}
+    available, waiting, ordered = {matrix}, list(nodes), list[Any]()
     while waiting:
-        ready = [n for n in waiting if all(each in known or each not in made for each in n.input)]
-        known.update(name for node in ready for name in node.output)
+        ready = [
+            n for n in waiting if all(each in available or each not in outputs for each in n.input)
+        ]
+        available.update(name for node in ready for name in node.output)
         ordered += ready
         waiting = [node for node in waiting if node not in ready]
     return ordered

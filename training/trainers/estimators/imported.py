@@ -1,4 +1,4 @@
-"""Makes a model of an estimator that was fitted elsewhere, in the process that unpickled it."""
+"""Imports an externally fitted estimator. Runs in the process that unpickled it."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 
 def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> FittedModel:
-    """The model of an estimator or a booster. Raises BadInput if it does not fit the family."""
+    """Imports an estimator or booster. Raises BadInput if it does not match the family."""
     library, is_booster = Reader(estimator, ()).library, type(estimator).__name__ == "Booster"
     _check_method(options.logged.method, dataset)
     levels = quantile_levels(estimator) if dataset.answer.kind == "quantiles" else []
@@ -67,9 +67,9 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     if is_array:
         names = used = [column.name for column in dataset.columns]
     dataset = reading(dataset, used, _input_count(estimator))
-    if is_booster and library == "xgboost":  # it reads no data frames, and has nothing but its file
+    if is_booster and library == "xgboost":  # a raw booster cannot read data frames
         if opaque := why_opaque(estimator, {}):
-            raise BadInput(opaque, "Call it from a class of your own: see custom_model.")
+            raise BadInput(opaque, "Call it from a custom class: see custom_model.")
         return _native(estimator, library, dataset, options, ())
     if library == "lightgbm":
         settings = estimator.params if is_booster else vars(estimator)
@@ -98,7 +98,7 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
             reference = _reference(estimator, usage)
             remarks += spelling_remarks(reference, dataset, fitted.columns, encoded)
     remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
-    if not options.logged.outputs:  # those of a signature are matched afterwards
+    if not options.logged.outputs:  # signature outputs are matched later
         remarks.append(outputs_remark((), dataset.answer))
     if not levels:
         remarks.append(levels_remark(options.logged.outputs, dataset.answer))
@@ -119,10 +119,10 @@ def _check_method(method: str, dataset: Dataset) -> None:
 
 
 def _check_integers(estimator: Any, dataset: Dataset, usage: Usage, logged: Logged) -> None:
-    """Raises BadInput if it tells the family's floats from the integers that MLflow passes."""
+    """Raises BadInput if predictions differ between the family's floats and MLflow's integers."""
     rows = dataset.frame("validate")
-    signed = [name for name in rows if logged.types.get(name) in ("integer", "long")]
-    floats = [name for name in signed if name not in usage.forms and rows[name].dtype.kind == "f"]
+    integers = [name for name in rows if logged.types.get(name) in ("integer", "long")]
+    floats = [name for name in integers if name not in usage.forms and rows[name].dtype.kind == "f"]
     rows = rows[(rows[floats] % 1 == 0).all(axis=1)].reset_index(drop=True)
     if not floats or rows.empty:
         return
@@ -130,32 +130,32 @@ def _check_integers(estimator: Any, dataset: Dataset, usage: Usage, logged: Logg
     expected = reference.answers(rows.astype(dict.fromkeys(floats, "int64")))
     if difference(expected, reference.answers(rows)) > FLOAT32_TOLERANCE:
         raise BadInput(
-            f"the model's signature has integers for {', '.join(floats)}, and it answers "
+            f"the model's signature has integers for {', '.join(floats)}, and it predicts "
             "differently for the family's floats",
             "Declare these features as integers, or log the model with them as doubles.",
         )
 
 
 def _reference(estimator: Any, usage: Usage) -> Reference:
-    """Calls an estimator that reads named columns."""
+    """Wraps an estimator with named columns as a reference for comparisons."""
     classes = None if usage.classes is None else list(usage.classes)
-    about = {"classes": classes, "codes": None, "dtype": usage.dtype, "forms": usage.forms}
-    return Reference(estimator, about)
+    spec = {"classes": classes, "codes": None, "dtype": usage.dtype, "forms": usage.forms}
+    return Reference(estimator, spec)
 
 
 def reading(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:
-    """The dataset with the inputs that a model names, or else with ``count`` numbers."""
+    """Selects the dataset's inputs by ``names``, or else its ``count`` numeric columns."""
     return _named(dataset, names) if names else _numbers(dataset, count)
 
 
 def _named(dataset: Dataset, names: Sequence[str]) -> Dataset:
-    """The dataset with the inputs that an estimator names, under its names."""
+    """Selects the inputs that an estimator reads, renamed to match the estimator."""
     inputs = zip(match_columns(names, (), dataset.inputs), names, strict=True)
     return replace(dataset, inputs=tuple(replace(column, name=name) for column, name in inputs))
 
 
 def _numbers(dataset: Dataset, count: int | None) -> Dataset:
-    """The dataset with its numbers only, which a model without names reads in their order."""
+    """Selects the numeric columns, for a model that reads its inputs by position."""
     kinds = kinds_of(dataset.plan, dataset.columns)
     columns = tuple(c for c in dataset.columns if kinds[c.name] == "number")
     if count == len(kinds) != len(columns) and "list" not in kinds.values():
@@ -163,9 +163,9 @@ def _numbers(dataset: Dataset, count: int | None) -> Dataset:
     if count not in (None, len(columns)) or not columns:
         listed = ", ".join(column.name for column in columns)
         raise BadInput(
-            f"it reads {count or 'its'} columns without names, not the {len(columns)} numbers of "
-            f"the family: {listed}",
-            "Train it with a data frame, or declare its columns in model.py in their order.",
+            f"the model reads {count or 'its'} columns without names, but the family has "
+            f"{len(columns)} numeric columns: {listed}",
+            "Train it with a data frame, or declare its columns in model.py in training order.",
         )
     return replace(_with_columns(dataset, columns), inputs=columns)
 
@@ -176,7 +176,7 @@ def _with_columns(dataset: Dataset, columns: Sequence[MatrixColumn]) -> Dataset:
 
 
 def _reads_texts_by_position(estimator: Any, dataset: Dataset) -> bool:
-    """Whether it was fitted on an array of objects, with as many columns as the family has."""
+    """Whether the estimator was fitted on an object array as wide as the family's columns."""
     names = [column.name for column in dataset.columns]
     categories = encoder_categories(readers_of(estimator, names)).values()
     has_texts = any(isinstance(each, str) for values in categories for each in values)
@@ -184,7 +184,7 @@ def _reads_texts_by_position(estimator: Any, dataset: Dataset) -> bool:
 
 
 def _input_count(estimator: Any) -> int | None:
-    for method in ("num_feature", "num_features"):  # of the boosters of LightGBM and XGBoost
+    for method in ("num_feature", "num_features"):  # LightGBM and XGBoost boosters
         if hasattr(estimator, method):
             return int(getattr(estimator, method)())
     # CatBoost reports 0 after unpickling.
@@ -192,15 +192,15 @@ def _input_count(estimator: Any) -> int | None:
 
 
 def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]:
-    """The classes of its probabilities. Raises BadInput if the family needs some that it lacks."""
+    """Returns the estimator's classes. Raises BadInput if required probabilities are missing."""
     if dataset.answer.kind not in ("probability", "classes"):
         return []
     if is_booster:
         text = lightgbm_text(estimator)
         if not lightgbm_files.field(text, "objective"):
             raise BadInput(
-                "the model has an objective of its own, so its scores are not probabilities",
-                "Turn them into probabilities in a class of your own: see custom_model.",
+                "the model has a custom objective, so its scores are not probabilities",
+                "Turn them into probabilities in a custom class: see custom_model.",
             )
         return list(range(max(2, estimator.num_model_per_iteration())))
     check_probabilities(estimator)
@@ -208,7 +208,7 @@ def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]
     if any(np.ndim(each) for each in classes):
         raise BadInput(
             "the model predicts several labels, but the family has one",
-            "Select one of them in a class of your own: see custom_model.",
+            "Select one of them in a custom class: see custom_model.",
         )
     return [each.item() if isinstance(each, np.generic) else each for each in classes]
 
@@ -216,7 +216,7 @@ def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]
 def _native(
     model: Any, library: str, dataset: Dataset, options: ImportOptions, classes: Sequence[Any]
 ) -> FittedModel:
-    """The model as its library's own file, which is served faster, and has exact explanations."""
+    """Converts to the library's native format, which serves faster and has exact explanations."""
     with TemporaryDirectory() as folder:
         if library == "lightgbm":
             file = Path(folder, "model.txt")
@@ -232,5 +232,5 @@ def _native(
 
 
 def load_here(file: Path, expected: Expected) -> GivenModel:
-    """Does what ``take_in`` does, for callers that already are a child process."""
+    """Loads and checks a model file in this process, which must already be a child process."""
     return GivenModel(KINDS[file.suffix], tried(file, expected))

@@ -1,6 +1,7 @@
-"""Finds code in an estimator that its library did not write.
+"""Detects custom code inside an estimator.
 
-No set of test rows shows that a converted model does what such code does for every input.
+Such code is not converted, because no set of test rows can prove a conversion correct for every
+input.
 """
 
 from __future__ import annotations
@@ -33,9 +34,10 @@ def trusting_probes(is_trusting: bool) -> Iterator[None]:
 
 
 def why_opaque(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str:
-    """Why only the estimator itself can give its answers; "" if a converted model can.
+    """Returns the reason that an estimator cannot be safely converted, or "" if it can.
 
-    ``text_steps`` has the transformers that tables would replace, with their numbers of columns.
+    ``text_steps`` holds the transformers that lookup tables would replace, with their column
+    counts.
     """
     if _TRUSTS_PROBES.get():
         return ""
@@ -49,28 +51,28 @@ def why_opaque(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str
 
 
 def foreign_code(estimator: Any) -> Iterator[Any]:
-    """The functions, transformers and models in an estimator that are not the libraries' own."""
-    waiting, seen = [estimator], dict[int, Any]()
-    while waiting:
-        value = waiting.pop()
+    """Yields an estimator's custom functions, transformers and models."""
+    pending, seen = [estimator], dict[int, Any]()
+    while pending:
+        value = pending.pop()
         if isinstance(value, str | int | float | type) or id(value) in seen:
             continue
         seen[id(value)] = value
         is_code = callable(value) or hasattr(value, "transform") or hasattr(value, "predict")
         package = str(getattr(value, "__module__", type(value).__module__)).partition(".")[0]
         if isinstance(value, Mapping):
-            waiting += value.values()
+            pending += value.values()
         elif isinstance(value, list | tuple):
-            waiting += value
+            pending += value
         elif isinstance(value, np.ndarray):
-            waiting += value.ravel().tolist() if value.dtype == object else ()
+            pending += value.ravel().tolist() if value.dtype == object else ()
         elif package == "pandas" and not callable(value):  # frames have a method transform
             continue
         elif is_code and package not in _LIBRARIES:
             yield value
         elif package in _LIBRARIES:
             attributes = getattr(value, "__dict__", {})
-            waiting += [v for name, v in attributes.items() if name not in _ONLY_FOR_FITTING]
+            pending += [v for name, v in attributes.items() if name not in _ONLY_FOR_FITTING]
 
 
 def _is_lookup(transformer: Any, columns: int) -> bool:

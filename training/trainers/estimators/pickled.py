@@ -1,4 +1,4 @@
-"""Makes a model of a pickled estimator. Only a child process with limits reads the pickle."""
+"""Imports a pickled estimator. The pickle is only loaded in a resource-limited child process."""
 
 from __future__ import annotations
 
@@ -29,70 +29,70 @@ if TYPE_CHECKING:
 _SKOPS = ".skops"
 SUFFIXES = (".joblib", ".pickle", ".pkl", _SKOPS, ARCHIVE)
 LOAD_SECONDS, MOST_SECONDS = 60, 900
-"""The time limits for loading a pickle of up to a gigabyte, and for the whole conversion."""
+"""The timeouts for loading a pickle of up to a gigabyte, and for the whole conversion."""
 _COPIES = 20
-"""How many times the size of the file and of the rows a conversion may need, beyond MOST_BYTES."""
+"""Extra memory allowed for a conversion, as a multiple of the file and dataset size."""
 _ROWS, _MODEL = "rows", "model"
-_HINT = "Check that joblib.load reads it and that it predicts. Nothing was registered."
+_HINT = "Check that joblib.load returns a model that can predict. Nothing was registered."
 
 
 def is_pickle(file: Path) -> bool:
-    """Whether a file has to be read by code that can do anything."""
+    """Whether loading the file can execute arbitrary code."""
     return file.suffix.lower() in SUFFIXES
 
 
 def model_in(file: Path, dataset: Dataset, options: ImportOptions | None = None) -> FittedModel:
-    """The model of the estimator in a file.
+    """Imports the estimator in a file, using a child process.
 
     Raises BadInput if it does not fit the dataset, or if reading it exceeds a limit.
     """
     size = file.stat().st_size
     load_seconds = LOAD_SECONDS * (1 + size // 10**9)
     memory = MOST_BYTES + _COPIES * (size + sum(s.table.nbytes for s in dataset.splits().values()))
-    with TemporaryDirectory(prefix="tondo-pickle-") as place:
-        folder = Path(place)
+    with TemporaryDirectory(prefix="tondo-pickle-") as work_dir:
+        folder = Path(work_dir)
         _write(folder / _ROWS, (dataset, options or ImportOptions()))
-        arguments = str(file.absolute()), place, str(load_seconds), f"{memory / 1e9:.1f} GB"
+        arguments = str(file.absolute()), work_dir, str(load_seconds), f"{memory / 1e9:.1f} GB"
         try:
             report = ask_child(
                 f"{__name__}:convert", *arguments, timeout=MOST_SECONDS, memory=memory
             )
         except StepTimedOut:
-            what = f"{file.name} did not load within the time limit of {load_seconds} s"
-            raise BadInput(what, _HINT) from None
+            message = f"{file.name} did not load within the time limit of {load_seconds} s"
+            raise BadInput(message, _HINT) from None
         except Unfinished as error:
             raise Unfinished(f"{file.name} could not be read: {error.what}", error.hint) from None
         except DamagedData as error:
-            what = f"{file.name} could not be imported: {error.what}"
-            raise BadInput(what, error.hint or _HINT) from None
+            message = f"{file.name} could not be imported: {error.what}"
+            raise BadInput(message, error.hint or _HINT) from None
         if report:
             failure = ChildFailure.decode(report)
             raise BadInput(failure.what, failure.hint)
         if not (folder / _MODEL).exists():
-            raise BadInput(f"{file.name} ended the process that read it", _HINT)
+            raise BadInput(f"{file.name} terminated the process that was loading it", _HINT)
         fitted: FittedModel = _read(folder / _MODEL)
         return fitted
 
 
-def convert(path: str, place: str, load_seconds: str, memory: str) -> bytes:
+def convert(path: str, work_dir: str, load_seconds: str, memory: str) -> bytes:
     """Runs in the child: writes the model into a folder, or returns an encoded ChildFailure."""
-    del sys.modules["sklearn"]  # which ask_child hides, because other children do not need it
-    file, folder = Path(path), Path(place)
+    del sys.modules["sklearn"]  # unblock the import, which other child processes do not need
+    file, folder = Path(path), Path(work_dir)
     dataset, options = _read(folder / _ROWS)
     try:
         _write(folder / _MODEL, unpickled_model(file, dataset, options, int(load_seconds)))
     except TondoError as error:
         return ChildFailure(error.what, error.hint or _HINT).encode()
     except MemoryError:
-        what = f"{file.name} needs more memory than the limit of {memory}"
-        return ChildFailure(what, "Import a smaller model. Nothing was registered.").encode()
+        message = f"{file.name} needs more memory than the limit of {memory}"
+        return ChildFailure(message, "Import a smaller model. Nothing was registered.").encode()
     return b""
 
 
 def unpickled_model(
     file: Path, dataset: Dataset, options: ImportOptions, seconds: int = 0
 ) -> FittedModel:
-    """Reads a pickle in this process, which ends if loading takes over ``seconds``, unless 0."""
+    """Imports a pickle in this process, which exits if loading exceeds ``seconds`` (0: never)."""
     from tondo.training.trainers.estimators.imported import imported_model, reading
     from tondo.training.trainers.estimators.saved import saved_model
 
@@ -108,14 +108,14 @@ def unpickled_model(
         fitted = replace(fitted, model=with_modules(fitted.model, CODE, modules))
     versions = {getattr(each.message, "original_sklearn_version", "") for each in caught} - {""}
     remarks = [
-        f"it was saved by scikit-learn {version}, whose answers may differ from this version's"
+        f"the model was saved by scikit-learn {version} and may predict differently in this version"
         for version in sorted(versions)
     ]
     return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
 
 
 def _loaded(file: Path, seconds: int) -> Any:
-    """The fitted estimator in a file. The alarm ends the process even inside of a library."""
+    """Loads a fitted estimator. On timeout, SIGALRM kills the process even inside native code."""
     previous = signal.alarm(seconds)
     try:
         estimator = _unpickled(file)
@@ -124,7 +124,7 @@ def _loaded(file: Path, seconds: int) -> Any:
     except (ImportError, AttributeError) as error:
         raise BadInput(
             f"{file.name} cannot be read: {reason(error)}",
-            "Install what it needs here, or put its classes into the project: see custom_model.",
+            "Install its dependencies, or add its classes to the project: see custom_model.",
         ) from error
     except Exception as error:  # a pickle can raise anything
         raise BadInput(
@@ -135,7 +135,7 @@ def _loaded(file: Path, seconds: int) -> Any:
         signal.alarm(previous)
     if not hasattr(estimator, "predict"):
         raise BadInput(
-            f"{file.name} has a {type(estimator).__name__}, which cannot predict",
+            f"{file.name} contains a {type(estimator).__name__}, which cannot predict",
             "Save the fitted model itself, with its preprocessing in one pipeline.",
         )
     _check_fitted(file, estimator)
@@ -146,7 +146,7 @@ def _unpickled(file: Path) -> Any:
     if file.suffix.lower() == _SKOPS:
         from skops.io import get_untrusted_types, load
 
-        return load(file, trusted=get_untrusted_types(file=file))  # as much as a pickle is
+        return load(file, trusted=get_untrusted_types(file=file))  # trusted like a pickle
     import joblib
 
     return joblib.load(file)
@@ -162,8 +162,8 @@ def _check_fitted(file: Path, estimator: Any) -> None:
         if library in ("lightgbm", "sklearn", "xgboost") and hasattr(last, "fit"):
             check_is_fitted(last)
     except NotFittedError:
-        what = f"the {type(last).__name__} in {file.name} is not fitted"
-        raise BadInput(what, "Call fit before you save it.") from None
+        message = f"the {type(last).__name__} in {file.name} is not fitted"
+        raise BadInput(message, "Call fit before you save it.") from None
 
 
 def _write(folder: Path, value: Any) -> None:

@@ -13,7 +13,7 @@ from tondo.training.package.columns import NUMERIC, TEXT
 
 UNSEEN = "a text that the model has not seen"
 _ROWS = 64
-"""Each value is tried in as many different rows as it takes to make about this many."""
+"""The approximate number of rows per probe. Values are repeated across rows to reach it."""
 _THRESHOLDS = 128
 _MIXED_ROWS, _GAP_SHARE = 256, 0.2
 _LARGEST = 1e30
@@ -23,7 +23,7 @@ _LARGEST = 1e30
 class ProbedColumn:
     """A column's type, the values that the model knows, and the thresholds of its trees.
 
-    It cannot be missing if it ``is_filled``.
+    ``is_filled`` means that the column is imputed, so it is never missing.
     """
 
     dtype: DType
@@ -34,7 +34,7 @@ class ProbedColumn:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Probe:
-    """Some rows, and what is special about them. An estimator may refuse ``is_extreme`` rows."""
+    """Test rows and their description. An estimator may reject ``is_extreme`` rows."""
 
     about: str
     rows: Any
@@ -42,10 +42,10 @@ class Probe:
 
 
 def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
-    """Rows of a data frame in which one column has other values, and rows that mix all columns."""
+    """Yields probes that vary one column at a time, then a probe that shuffles all columns."""
     random = np.random.default_rng(0)
 
-    def changed(name: str, values: Sequence[Any]) -> Any:
+    def vary(name: str, values: Sequence[Any]) -> Any:
         repeated = [*values] * max(1, _ROWS // len(values))
         rows = frame.iloc[random.integers(0, len(frame), len(repeated))].reset_index(drop=True)
         rows[name] = np.array(repeated, np.float64 if columns[name].dtype in NUMERIC else object)
@@ -53,15 +53,15 @@ def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
 
     for name, column in columns.items():
         if not column.is_filled:
-            yield Probe(f"a missing {name}", changed(name, [np.nan]))
+            yield Probe(f"a missing {name}", vary(name, [np.nan]))
         if column.dtype == TEXT:
-            if known := [each for each in column.known if isinstance(each, str)]:
-                yield Probe(f"the categories of {name}", changed(name, known))
-            yield Probe(f"an unseen {name}", changed(name, [UNSEEN, ""]))
+            if categories := [each for each in column.known if isinstance(each, str)]:
+                yield Probe(f"the categories of {name}", vary(name, categories))
+            yield Probe(f"an unseen {name}", vary(name, [UNSEEN, ""]))
         elif column.dtype in NUMERIC:
-            yield Probe(f"other values of {name}", changed(name, _ordinary(column, frame[name])))
+            yield Probe(f"other values of {name}", vary(name, _ordinary(column, frame[name])))
             if column.dtype != "bool":
-                yield Probe(f"extreme values of {name}", changed(name, _extreme(frame[name])), True)
+                yield Probe(f"extreme values of {name}", vary(name, _extreme(frame[name])), True)
     mixed = frame.iloc[random.integers(0, len(frame), _MIXED_ROWS)].reset_index(drop=True)
     for name, column in columns.items():
         values = mixed[name].iloc[random.permutation(_MIXED_ROWS)].reset_index(drop=True)
@@ -71,26 +71,26 @@ def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
 
 
 def _ordinary(column: ProbedColumn, values: Any) -> list[float]:
-    """Numbers of the column's type: the known ones, and those on both sides of each threshold."""
+    """Returns in-range test values: known values, and values on both sides of each threshold."""
     if column.dtype == "bool":
         return [0.0, 1.0]
-    known = [float(each) for each in column.known if not isinstance(each, str)]
-    if known:  # and some that it does not know
-        known += [max(known) + 1, min(known) + 0.5]
-    at = np.unique([each for each in column.thresholds if 1 / _LARGEST < abs(each) < _LARGEST])
-    at = at[np.linspace(0, len(at) - 1, min(len(at), _THRESHOLDS)).astype(int)]
+    known_values = [float(each) for each in column.known if not isinstance(each, str)]
+    if known_values:  # add values that the model has not seen
+        known_values += [max(known_values) + 1, min(known_values) + 0.5]
+    splits = np.unique([each for each in column.thresholds if 1 / _LARGEST < abs(each) < _LARGEST])
+    splits = splits[np.linspace(0, len(splits) - 1, min(len(splits), _THRESHOLDS)).astype(int)]
     if column.dtype == "int":
-        sides = [np.floor(at) + step for step in (-1, 0, 1)]
-        known = [each for each in known if each.is_integer()]
+        sides = [np.floor(splits) + step for step in (-1, 0, 1)]
+        known_values = [each for each in known_values if each.is_integer()]
     else:
-        rounded = at.astype(np.float32)
-        sides = [at, *(np.nextafter(rounded, np.float32(end)) for end in (-np.inf, np.inf))]
+        rounded = splits.astype(np.float32)
+        sides = [splits, *(np.nextafter(rounded, np.float32(end)) for end in (-np.inf, np.inf))]
         sides.append(_midpoints(values))
-    return [*known, *np.concatenate(sides).tolist(), *_bounds(values)]
+    return [*known_values, *np.concatenate(sides).tolist(), *_bounds(values)]
 
 
 def _midpoints(values: Any) -> Any:
-    """The round numbers between those of a column with few values, where trees split it."""
+    """Returns the midpoints between a low-cardinality column's values, where trees split."""
     levels = np.unique(values[np.isfinite(values)])
     between = (levels[1:] + levels[:-1]) / 2 if len(levels) <= _THRESHOLDS else ()
     return np.array([float(f"{number:.12g}") for number in between])

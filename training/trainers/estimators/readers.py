@@ -1,4 +1,4 @@
-"""Finds the parts of a fitted estimator that read its input columns as they are."""
+"""Finds the steps of a fitted estimator that read raw input columns."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ _FORMULA_COLUMN = re.compile(r"""Q\(["'](.+?)["']\)|`(.+?)`|(?<![."'])\b(\w+)\b(
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Reader:
-    """A transformer or model, and the column of each of its inputs; None if a step computes it."""
+    """A transformer or model with the column name of each input (None for a derived input)."""
 
     step: Any
     names: Names
     later_steps: Sequence[Any] = ()
-    """If it runs the user's code, the steps that follow it in its pipeline."""
+    """The following pipeline steps. Set only if this step runs custom code."""
 
     @property
     def library(self) -> str:
-        """The package that defines its class, or that of the library's class it derives from."""
+        """The package that defines the step's class, or its XGBoost or LightGBM base class."""
         packages = [kind.__module__.partition(".")[0] for kind in type(self.step).__mro__]
         return next((name for name in packages if name in ("lightgbm", "xgboost")), packages[0])
 
     @property
     def runs_user_code(self) -> bool:
-        """Whether it hands its inputs to code that may depend on their types."""
+        """Whether the step passes its inputs to custom code, which may depend on their types."""
         return self.library not in _LIBRARIES or getattr(self.step, "func", None) is not None
 
 
@@ -58,12 +58,12 @@ def input_names_of(estimator: Any) -> list[str]:
 
 
 def _statsmodels_names(model: Any) -> list[str]:
-    """It makes up names for an array, and adds the intercept of a formula by itself."""
+    """Returns a statsmodels model's inputs, without generated names or a formula's intercept."""
     if type(getattr(model, "data", None)).__name__ != "PandasData":
         return []
     formula, frame = getattr(model, "formula", None), getattr(model.data, "frame", None)
     if isinstance(formula, str) and frame is not None:
-        # Its own names are those of terms, such as C(city)[T.Oslo], and it computes these itself.
+        # exog_names lists derived terms such as C(city)[T.Oslo], so parse the formula instead.
         matches = _FORMULA_COLUMN.findall(formula.partition("~")[2])
         read = {name for groups in matches for name in groups}
         return [str(name) for name in frame if name in read]
@@ -71,7 +71,7 @@ def _statsmodels_names(model: Any) -> list[str]:
 
 
 def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
-    """The columns that it reads: often fewer than those of the frame that it was fitted on."""
+    """Returns the columns that the estimator uses, often a subset of its training columns."""
     inner = getattr(estimator, "best_estimator_", None) or next(iter(_steps(estimator)), None)
     if inner is not None:
         return used_names(inner, names)
@@ -82,33 +82,33 @@ def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
     return [name for name in names if name in chosen]
 
 
-def selected_names(selected: Any, known: Sequence[str]) -> list[str]:
+def selected_names(selected: Any, all_names: Sequence[str]) -> list[str]:
     """The names of selected columns, which may be given by position, as a mask or as a slice."""
-    return [known[index] for index in _indexes(selected, known, len(known))]
+    return [all_names[index] for index in _indexes(selected, all_names, len(all_names))]
 
 
 def readers_of(estimator: Any, names: Names) -> list[Reader]:
-    """All parts of an estimator that get some of these columns, in the order of its steps."""
+    """Returns the steps that read any of the named columns, in pipeline order."""
     readers: list[Reader] = []
     _visit(estimator, names, readers)
     return readers
 
 
 def readers_behind_code(readers: Sequence[Reader]) -> list[Reader]:
-    """The parts that get columns from the user's own code, which may have changed their values.
+    """Returns the steps downstream of custom code, which may have changed the column values.
 
-    Such code is taken to keep the names of columns, or else their order.
+    Custom code is assumed to preserve column names, or else column order.
     """
-    behind: list[Reader] = []
+    downstream: list[Reader] = []
     for reader in readers:
         names: Names = reader.names
         if reader.later_steps:
             first = reader.later_steps[0]
-            if theirs := input_names_of(first):
-                names = [name if name in reader.names else None for name in theirs]
+            if step_inputs := input_names_of(first):
+                names = [name if name in reader.names else None for name in step_inputs]
             if getattr(first, "n_features_in_", len(names)) == len(names):
-                _visit_steps(reader.later_steps, names, behind)
-    return [*behind, *readers_behind_code(behind)] if behind else []
+                _visit_steps(reader.later_steps, names, downstream)
+    return [*downstream, *readers_behind_code(downstream)] if downstream else []
 
 
 def _visit(step: Any, names: Names, readers: list[Reader]) -> Names:
@@ -141,23 +141,23 @@ def _visit_steps(steps: Sequence[Any], names: Names, readers: list[Reader]) -> N
 
 
 def _visit_columns(columns: Any, names: Names, readers: list[Reader]) -> Iterator[str | None]:
-    known = [str(name) for name in getattr(columns, "feature_names_in_", ())]
+    all_names = [str(name) for name in getattr(columns, "feature_names_in_", ())]
     for label, step, selected in columns.transformers_:
-        indexes = _indexes(selected, known, columns.n_features_in_)
+        indexes = _indexes(selected, all_names, columns.n_features_in_)
         outputs = _visit(step, [names[i] if i < len(names) else None for i in indexes], readers)
         span = columns.output_indices_[label]
         yield from [*outputs, *[None] * (span.stop - span.start)][: span.stop - span.start]
 
 
-def _indexes(selected: Any, known: Sequence[str], count: int) -> list[int]:
+def _indexes(selected: Any, all_names: Sequence[str], count: int) -> list[int]:
     if isinstance(selected, slice):
         start, stop = selected.start, selected.stop
-        start = known.index(start) if isinstance(start, str) else start
-        stop = known.index(stop) + 1 if isinstance(stop, str) else stop
+        start = all_names.index(start) if isinstance(start, str) else start
+        stop = all_names.index(stop) + 1 if isinstance(stop, str) else stop
         return list(range(count)[start : stop : selected.step])
     chosen: list[Any] = [selected] if np.isscalar(selected) else list(selected)
     if all(isinstance(each, str) for each in chosen):
-        return [known.index(name) for name in chosen]
+        return [all_names.index(name) for name in chosen]
     return list(np.arange(count)[chosen].tolist())
 
 
@@ -166,20 +166,20 @@ def _steps(estimator: Any) -> list[Any]:
 
 
 def _wrapped(step: Any) -> list[Any]:
-    """The fitted estimators inside of a search, an ensemble or a wrapper, which get its inputs."""
+    """Returns the fitted estimators that a search, ensemble or wrapper passes its inputs to."""
     if type(step).__name__ == "FrozenEstimator":
         return [step.estimator]
-    own = getattr(step, "__dict__", {})
-    if "transformer_list" in own:
+    attrs = getattr(step, "__dict__", {})
+    if "transformer_list" in attrs:
         return [each for _, each in step.transformer_list]
-    if "calibrated_classifiers_" in own:
+    if "calibrated_classifiers_" in attrs:
         return [each.estimator for each in step.calibrated_classifiers_]
-    if "estimators_features_" in own or "support_" in own:  # these select some of the columns
+    if "estimators_features_" in attrs or "support_" in attrs:  # these select some of the columns
         return []
-    if "estimators_" in own:
-        members = own["estimators_"]
+    if "estimators_" in attrs:
+        members = attrs["estimators_"]
         return list(members.ravel() if isinstance(members, np.ndarray) else members)
-    return [own[name] for name in _WRAPPED if own.get(name) is not None][:1]
+    return [attrs[name] for name in _WRAPPED if attrs.get(name) is not None][:1]
 
 
 def _is(step: Any, word: str) -> bool:

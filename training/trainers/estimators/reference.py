@@ -1,4 +1,4 @@
-"""An estimator in its own library, with which every converted copy of it is compared."""
+"""Compares a converted model with the original estimator."""
 
 from __future__ import annotations
 
@@ -41,15 +41,15 @@ class NoAnswer(BadInput):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Reference:
-    """An estimator, and how it reads rows: ``about`` is as in ``own_code.estimator.answers``."""
+    """The original estimator and its input spec, in the format of ``own_code.estimator``."""
 
     estimator: Any
     about: Mapping[str, Any]
 
     def answers(self, rows: Any) -> Floats:
-        """Its answers for a data frame. Raises NoAnswer."""
+        """Returns the estimator's predictions for a data frame. Raises NoAnswer."""
         try:
-            with warnings.catch_warnings(action="ignore"):  # about the odd values of probes
+            with warnings.catch_warnings(action="ignore"):  # unusual probe values cause warnings
                 return np.asarray(answers(self.estimator, self.about, rows), np.float64)
         except Exception as error:  # an estimator can raise anything
             raise NoAnswer(reason(error)) from error
@@ -62,9 +62,9 @@ def check_equal(
     expected: Floats,
     columns: Mapping[str, ProbedColumn],
 ) -> None:
-    """Raises NotConvertible unless a converted model answers as its estimator does.
+    """Raises NotConvertible unless a converted model's predictions match its estimator's.
 
-    They are compared on the validation rows, whose answers are ``expected``, and on rows that are
+    They are compared on the validation rows, whose outputs are ``expected``, and on rows that are
     generated from the ``columns``. Raises DamagedData if no runtime would load the model.
     """
     with TemporaryDirectory() as folder:
@@ -74,24 +74,24 @@ def check_equal(
         runtime = open_runtime(fitted.framework, Path(folder), dataset.answer)
     scale = _scale(expected, dataset.answer)
 
-    def compare(matrix: Any, right: Floats, rows: str) -> None:
+    def compare(matrix: Any, baseline: Floats, rows: str) -> None:
         if len(matrix):
-            _compare(runtime, matrix, dataset.answer.in_order(right), scale, rows, fitted)
+            _compare(runtime, matrix, dataset.answer.in_order(baseline), scale, rows, fitted)
 
     prepare = compile_table(dataset.plan, fitted.columns)
     compare(prepare(dataset.validate.table), expected, "the validation rows")
     for probe in probes(dataset.frame("validate"), columns):
-        right = _answers(reference, probe)
-        if right is not None:
-            is_answered = np.isfinite(right).reshape(len(right), -1).all(axis=1)
-            matrix = _matrix(fitted.columns, probe.rows)[is_answered]
-            compare(matrix, right[is_answered], probe.about)
+        baseline = _answers(reference, probe)
+        if baseline is not None:
+            is_finite = np.isfinite(baseline).reshape(len(baseline), -1).all(axis=1)
+            matrix = _matrix(fitted.columns, probe.rows)[is_finite]
+            compare(matrix, baseline[is_finite], probe.about)
 
 
 def _scale(expected: Floats, answer: Answer) -> Floats | float:
-    """The unit in which each part of the answer is compared.
+    """Returns the scale at which each output is compared.
 
-    The tolerance is absolute for scores below 1, so it would accept any answer for a label whose
+    The tolerance is absolute for scores below 1, so it would accept any output for a label whose
     values are all tiny.
     """
     if answer.kind in ("probability", "classes"):
@@ -101,7 +101,7 @@ def _scale(expected: Floats, answer: Answer) -> Floats | float:
 
 
 def _answers(reference: Reference, probe: Probe) -> Floats | None:
-    """The estimator's answers; None if it refuses extreme values, which need no comparison."""
+    """Returns the predictions for a probe, or None if the estimator rejects extreme values."""
     try:
         return reference.answers(probe.rows)
     except NoAnswer as error:
@@ -113,18 +113,18 @@ def _answers(reference: Reference, probe: Probe) -> Floats | None:
 def _compare(
     runtime: Runtime,
     matrix: Any,
-    right: Floats,
+    expected: Floats,
     scale: Floats | float,
     rows: str,
     fitted: FittedModel,
 ) -> None:
     form = "in ONNX" if fitted.framework == "onnx" else "as a model file"
     try:
-        largest = difference(right / scale, runtime.predict(matrix) / scale)
-    except Exception as error:  # each runtime has errors of its own
+        max_error = difference(expected / scale, runtime.predict(matrix) / scale)
+    except Exception as error:  # each runtime raises different errors
         raise NotConvertible(f"{form}, it fails for {rows}: {reason(error)}") from error
-    if largest > FLOAT32_TOLERANCE:
-        raise NotConvertible(f"its answers differ by {largest:.2g} {form}, for {rows}")
+    if max_error > FLOAT32_TOLERANCE:
+        raise NotConvertible(f"its answers differ by {max_error:.2g} {form}, for {rows}")
 
 
 def _matrix(columns: Sequence[MatrixColumn], rows: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Makes a model of a whole folder that MLflow saved."""
+"""Imports a complete MLflow model folder."""
 
 from __future__ import annotations
 
@@ -40,61 +40,61 @@ _DTYPES = {
     "double": "float64",
 }
 Reading = Callable[["Dataset", Sequence[str], int | None], "Dataset"]
-"""Chooses what a model reads, by the names of its columns or by their number."""
+"""Selects a model's inputs, by column names or by column count."""
 
 
-def saved_model(archive: Path, dataset: Dataset, reading: Reading) -> FittedModel:
-    """The model of a folder in an archive, which MLflow's client loads in a process of its own."""
-    with TemporaryDirectory() as place:
-        folder = Path(place)
-        with ZipFile(archive) as whole:
-            whole.extractall(folder)
-        about = yaml.safe_load((folder / "MLmodel").read_text())
-        if _TEXTS in about["flavors"]:
-            kind, read, remark = "Labels", _text_in(dataset), ""
+def saved_model(archive: Path, dataset: Dataset, select: Reading) -> FittedModel:
+    """Imports an archived MLflow folder. MLflow loads the model in a separate process."""
+    with TemporaryDirectory() as temp_dir:
+        folder = Path(temp_dir)
+        with ZipFile(archive) as zip_file:
+            zip_file.extractall(folder)
+        mlmodel = yaml.safe_load((folder / "MLmodel").read_text())
+        if _TEXTS in mlmodel["flavors"]:
+            kind, model_dataset, remark = "Labels", _text_in(dataset), ""
         else:
             kind = "Saved"
-            read, remark = _with_signature(about, dataset, reading)
-        listed = (folder / "requirements.txt").read_text().splitlines()
+            model_dataset, remark = _with_signature(mlmodel, dataset, select)
+        requirements = (folder / "requirements.txt").read_text().splitlines()
         limits = {
             "class": f"saved:{kind}",
             "memory": _MEMORY,
             "paths": ["."],
-            "requirements": [line for line in listed if line and line[0] not in "#-"],
+            "requirements": [line for line in requirements if line and line[0] not in "#-"],
             "time_limit": _TIME_LIMIT,
-            "why": f"only MLflow can load {' and '.join(about['flavors'])}",
+            "why": f"only MLflow can load {' and '.join(mlmodel['flavors'])}",
         }
         code = {"saved.py": Path(served.__file__)}
-        return replace(packed_code(limits, read, code, files_in(folder)), remark=remark)
+        return replace(packed_code(limits, model_dataset, code, files_in(folder)), remark=remark)
 
 
 def lacks_signature(archive: Path) -> bool:
-    """Whether the inputs of a model that ``saved_model`` has read had to be guessed."""
-    with ZipFile(archive) as whole:
-        about = yaml.safe_load(whole.read("MLmodel"))
-    return _TEXTS not in about["flavors"] and not _input_specs(about)
+    """Whether an archived MLflow model has no signature, so its inputs must be guessed."""
+    with ZipFile(archive) as zip_file:
+        mlmodel = yaml.safe_load(zip_file.read("MLmodel"))
+    return _TEXTS not in mlmodel["flavors"] and not _input_specs(mlmodel)
 
 
-def _input_specs(about: Mapping[str, Any]) -> list[Any]:
-    return list(json.loads((about.get("signature") or {}).get("inputs") or "[]"))
+def _input_specs(mlmodel: Mapping[str, Any]) -> list[Any]:
+    return list(json.loads((mlmodel.get("signature") or {}).get("inputs") or "[]"))
 
 
 def _text_in(dataset: Dataset) -> Dataset:
-    """The dataset with its only text, for a pipeline that classifies texts."""
+    """Selects the dataset's only text column, for a text classification pipeline."""
     kinds = kinds_of(dataset.plan, dataset.inputs)
     texts = tuple(column for column in dataset.inputs if kinds[column.name] == "text")
     if len(texts) != 1:
-        listed = ", ".join(column.name for column in texts) or "none"
-        what = f"the model reads one text, but the family has {listed}"
-        raise BadInput(what, "Declare the text that it reads as columns= in model.py.")
+        names = ", ".join(column.name for column in texts) or "none"
+        message = f"the model reads one text column, but the family has {names}"
+        raise BadInput(message, "Declare the model's text column with columns= in model.py.")
     return replace(dataset, inputs=texts)
 
 
 def _with_signature(
-    about: Mapping[str, Any], dataset: Dataset, reading: Reading
+    mlmodel: Mapping[str, Any], dataset: Dataset, select: Reading
 ) -> tuple[Dataset, str]:
     """The dataset with the inputs of a model's signature, converted to its types, and a remark."""
-    specs = _input_specs(about)
+    specs = _input_specs(mlmodel)
     names, count = [str(spec["name"]) for spec in specs if "name" in spec], len(specs) or None
     is_one_tensor = len(specs) == 1 and specs[0]["type"] == "tensor"
     tensor = "".join(names) if is_one_tensor else ""
@@ -102,7 +102,7 @@ def _with_signature(
         shape = specs[0]["tensor-spec"]["shape"]
         width = max(shape[-1], 0) if len(shape) > 1 else 1
         names, count = tensor_columns(tensor, width, dataset.inputs), width or None
-    dataset, rows = reading(dataset, names, count), family_rows(dataset)
+    dataset, rows = select(dataset, names, count), family_rows(dataset)
     remark = "" if names else position_remark(dataset.plan, dataset.inputs, tensor)
     if not specs:
         rounding = rounding_remark(rounded_in_rows(dataset.inputs, rows))

@@ -1,6 +1,7 @@
-"""Finds the columns that an opaque estimator ignores, or knows only in another spelling.
+"""Finds columns that an opaque estimator ignores or expects in a different format.
 
-Its categories cannot be read, but a value that it does not know gets the answers of a made-up one.
+The estimator's categories cannot be inspected, but a value that it does not know gets the same
+prediction as a dummy value.
 """
 
 from __future__ import annotations
@@ -45,14 +46,14 @@ class _Spelling:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Probe:
-    """Puts values into the column ``name`` of some rows."""
+    """Tests an estimator by substituting values into column ``name`` of sample rows."""
 
     reference: Reference
     rows: Any
     name: str
 
     def answers(self, values: Sequence[Any], *, is_respelled: bool) -> Floats:
-        """A row of answers for each value. Raises NoAnswer."""
+        """Returns one row of predictions per value. Raises NoAnswer."""
         reference, column = self.reference, pd.Series(values)
         if is_respelled:
             forms = {n: form for n, form in reference.about["forms"].items() if n != self.name}
@@ -64,15 +65,15 @@ class _Probe:
         return reference.answers(rows).reshape(len(values), -1)
 
     def known(
-        self, values: Sequence[Any], made_up: Sequence[Any], *, is_respelled: bool = False
+        self, values: Sequence[Any], dummies: Sequence[Any], *, is_respelled: bool = False
     ) -> set[int]:
         """The indexes of the values to which the estimator responds. Raises NoAnswer."""
         answers = self.answers(values, is_respelled=is_respelled)
         if all(_is_same(each, answers[0]) for each in answers):
             return set()
-        if made_up:
-            with suppress(NoAnswer):  # then it refuses the values that it does not know
-                unknown, other = self.answers(made_up, is_respelled=is_respelled)
+        if dummies:
+            with suppress(NoAnswer):  # the estimator rejects unknown values
+                unknown, other = self.answers(dummies, is_respelled=is_respelled)
                 if _is_same(unknown, other):
                     return {i for i, each in enumerate(answers) if not _is_same(each, unknown)}
         return set(range(len(values)))
@@ -81,10 +82,10 @@ class _Probe:
 def spelling_remarks(
     reference: Reference, dataset: Dataset, served: Sequence[MatrixColumn], encoded: Container[str]
 ) -> Iterator[str]:
-    """Warns about the inputs that an estimator does not respond to as they are passed.
+    """Yields warnings about inputs that have no effect on the estimator's predictions.
 
-    ``served`` are the dataset's inputs with their gaps filled. The ``encoded`` ones are skipped,
-    because their categories have been read. Raises BadInput if it responds to another spelling.
+    ``served`` holds the inputs after imputation. Columns in ``encoded`` are skipped because their
+    categories are known. Raises BadInput if the estimator expects a different spelling.
     """
     family, table = FamilyRows(dataset.plan, dataset.train.table), dataset.validate.table
     sample = table.take(np.arange(0, len(table), 1 + len(table) // _ROWS))
@@ -101,24 +102,24 @@ def spelling_remarks(
             continue
         probe = _Probe(reference, rows, name)
         with suppress(NoAnswer):
-            known = probe.known(values, _made_up(dtype))
-            if spelling := _better_spelling(probe, dtype, values, known):
+            recognized = probe.known(values, _made_up(dtype))
+            if spelling := _better_spelling(probe, dtype, values, recognized):
                 fixes[name] = spelling
-            elif not known:
+            elif not recognized:
                 ignored.append(name)
     if fixes:
         raise BadInput(
-            f"the model ignores values of {listed(fixes)} as the family has them, but responds to "
+            f"the model ignores values of {listed(fixes)} in the family's format, but responds to "
             "another spelling",
             _hint(dataset.inputs, fixes),
         )
     if ignored:
         yield (
-            f"it reads {listed(ignored)}, but no value that was tried changed its answers, so "
+            f"the model reads {listed(ignored)}, but no tested value changed its predictions, so "
             "check that they are spelled as in its training data"
         )
     if untried:
-        yield f"it is too slow to check whether it responds to {listed(untried)}"
+        yield f"the model is too slow to check whether it responds to {listed(untried)}"
 
 
 def _sample_values(values: pa.Array) -> list[Any]:
@@ -137,7 +138,7 @@ def _made_up(dtype: DType) -> list[Any]:
 def _better_spelling(
     probe: _Probe, dtype: DType, values: Sequence[Any], known: set[int]
 ) -> _Spelling | None:
-    """The spelling in which the estimator responds to the ``known`` values, and to most others."""
+    """Returns the spelling that the estimator recognizes best, or None if none is better."""
     best, count, table = None, len(values), pa.table({"value": [*values, *_made_up(dtype)]})
     for spelling in _spellings(dtype):
         if len(known) == count:
@@ -145,17 +146,17 @@ def _better_spelling(
         spelled = computed(spelling.convert(Col("value")), {"value": dtype}, table).to_pylist()
         if None in spelled[:count] or (dtype != TEXT and len(set(spelled[:count])) < count):
             continue
-        made_up = [] if None in spelled or isinstance(spelled[0], bool) else spelled[count:]
-        if known and not made_up:  # then nothing shows which of the values it knows
+        dummies = [] if None in spelled or isinstance(spelled[0], bool) else spelled[count:]
+        if known and not dummies:  # no baseline for identifying known values
             continue
         with suppress(NoAnswer):
-            if (responds := probe.known(spelled[:count], made_up, is_respelled=True)) > known:
+            if (responds := probe.known(spelled[:count], dummies, is_respelled=True)) > known:
                 best, known = spelling, responds
     return best
 
 
 def _spellings(dtype: DType) -> Iterator[_Spelling]:
-    """Texts come first, because a missing value turns integers and booleans into floats."""
+    """Yields conversions to try. Strings come first: nulls turn ints and bools into floats."""
     if dtype == "float":
         return
     if dtype == TEXT:
@@ -202,7 +203,7 @@ def _hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _Spelling]) -> st
         entries.append(f'"{column.name}": {fix.source.format(source) if fix else source}')
     text = ", ".join(entries)
     imports = "col and when" if "when(" in text else "col"
-    rest = ", where … is the column as the family has it now" if "…" in text else ""
+    rest = ", where … is the column's current expression" if "…" in text else ""
     return f"In model.py, import {imports} from tondo.features, and set columns={{{text}}}{rest}"
 
 

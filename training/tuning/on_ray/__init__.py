@@ -32,8 +32,8 @@ __all__ = ["MEASURED", "Ports", "Workers", "search"]
 class Ports:
     """The interfaces that a search uses.
 
-    ``workers`` returns those of the cluster if trials are worth it that would take so many seconds
-    one after the other.
+    ``workers`` takes the estimated sequential run time in seconds. It returns the cluster's
+    workers, or None if a cluster is not worth the overhead.
     """
 
     trainer: Trainer
@@ -49,11 +49,11 @@ def search(
     ports: Ports,
     about: Mapping[str, Any] | None = None,
 ) -> Trials:
-    """Runs the trials that the journal in ``folder`` lacks; returns all.
+    """Runs the trials missing from the journal in ``folder``, and returns all trials.
 
-    Every trial varies ``job`` and reads its files. The best ones are trained again without a part
-    of the rows, to measure the noise. Raises TrainingError if no trial ran to its end, and Conflict
-    if the search was begun with another plan, job or ``about``.
+    Each trial varies ``job`` and reads its files. The best trials are rerun with one fold removed
+    at a time, to estimate noise. Raises TrainingError if no trial finishes, or Conflict if the
+    search started with a different plan, job or ``about``.
     """
     depends_on = {
         **(about or {}),
@@ -62,7 +62,7 @@ def search(
         "space": {name: repr(option) for name, option in plan.space.items()},
         "search": [plan.metric, plan.method, plan.halving, plan.trials],
     }
-    if plan.method == "pbt":  # others cannot go on with the models of earlier releases
+    if plan.method == "pbt":  # PBT searches from earlier releases cannot be resumed
         depends_on["population based training"] = "by Ray Tune"
     journal = Journal(folder / "trials.jsonl", ports.clock, depends_on)
     searcher = JournaledSearch(plan, job, journal, ports.report)
@@ -81,7 +81,7 @@ def search(
 
 
 def _halving(job: TrainingJob, trials: Trials) -> AsyncHyperBandScheduler:
-    """Ends a trial after a ninth and after a third of the rounds unless it is in the best third."""
+    """Returns an ASHA scheduler that keeps the top third after 1/9 and 1/3 of the rounds."""
     scheduler = AsyncHyperBandScheduler(
         "rounds",
         "watched",
@@ -98,21 +98,21 @@ def _halving(job: TrainingJob, trials: Trials) -> AsyncHyperBandScheduler:
 
 
 def _decision(scheduler: TrialScheduler, trial: Trial) -> str:
-    """What a scheduler says of a trial that Ray Tune does not run; it needs to know only its id."""
-    name = SimpleNamespace(trial_id=trial.number)
-    scheduler.on_trial_add(None, name)
-    decision: str = scheduler.on_trial_result(None, name, result_of(trial))
+    """Returns a scheduler's decision for a trial run outside Ray Tune, using a stub trial."""
+    stub = SimpleNamespace(trial_id=trial.number)
+    scheduler.on_trial_add(None, stub)
+    decision: str = scheduler.on_trial_result(None, stub, result_of(trial))
     return decision
 
 
 class _Ended(BaseException):
-    """Ends a training from within its progress report, as Ray Tune does with SystemExit."""
+    """Raised from a progress callback to stop a trial, like Ray Tune's SystemExit."""
 
 
 def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: Task) -> None:
     """Runs one trial in this process, with the searcher and the scheduler that Ray Tune would use.
 
-    Ray Tune needs more than half a second for a trial.
+    Ray Tune adds more than half a second of overhead per trial.
     """
     config = searcher.suggest("here")
     if not isinstance(config, dict):
@@ -136,7 +136,7 @@ def _none_ended(trials: Trials) -> TrainingError:
     reasons = Counter(trial.reason for trial in trials.values() if trial.state == FAILED)
     if not reasons:
         return TrainingError(
-            "no trial ran to its end within the budget", "Allow more time, or search fewer rounds."
+            "no trial finished within the budget", "Allow more time, or search fewer rounds."
         )
     reason, count = reasons.most_common(1)[0]
     return TrainingError(f"all {len(trials)} trials failed, {count} of them with: {reason}")

@@ -1,8 +1,8 @@
-"""Population based training: parameters that change during training, with Ray's scheduler for it.
+"""Population based training with Ray's scheduler: parameters change during training.
 
-Every generation trains a part of the rounds. Before the next one, Ray replaces the worst members by
-copies of the best, whose parameters it varies. What comes out is a schedule of parameters, with
-which an ordinary training gives the same model.
+Each generation trains a fraction of the rounds. Ray then replaces the worst members with perturbed
+copies of the best. The result is a parameter schedule that reproduces the model in an ordinary
+training run.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _TRIAL = "trial.json"
 
 
 def evolve(searcher: JournaledSearch, task: Task, folder: Path, workers: Workers | None) -> None:
-    """Trains all generations, or those that a crash has left. Models are kept in the folder."""
+    """Trains all remaining generations, storing the models in ``folder``."""
     ends = generation_ends(task.job)
     random.seed(task.job.seed)  # Ray's scheduler draws the first generation from it
     scheduler = PopulationBasedTraining(
@@ -51,22 +51,22 @@ def evolve(searcher: JournaledSearch, task: Task, folder: Path, workers: Workers
 
 
 def search_member(config: Mapping[str, Any], task: Task, ends: Sequence[int], models: Path) -> None:
-    """One generation of a member, on a worker, unless it had ended before a crash."""
+    """Trains one generation of a member on a worker, reusing a saved result if there is one."""
     meter, parent = new_meter(), tune.get_checkpoint()
-    before = _read(Path(parent.path)) if parent else None
-    generation = ends.index(before.parameters["rounds"]) + 1 if before else 0
-    parameters = {**_continued(before, config), "rounds": ends[generation]}
+    previous = _read(Path(parent.path)) if parent else None
+    generation = ends.index(previous.parameters["rounds"]) + 1 if previous else 0
+    parameters = {**_continued(previous, config), "rounds": ends[generation]}
     digest = sha256(orjson.dumps(parameters, option=orjson.OPT_SORT_KEYS)).hexdigest()
     model = models / digest[:20]
     if not model.exists():
-        new = models / tune.get_context().get_trial_id()
-        start = Path(parent.path) if before and before.state == DONE else None
-        trainer = LocalTrainer(start, new)
+        staging = models / tune.get_context().get_trial_id()
+        start = Path(parent.path) if previous and previous.state == DONE else None
+        trainer = LocalTrainer(start, staging)
         trial = run_trial(replace(task, trainer=trainer), Trial(0, parameters), lambda trial: None)
-        new.mkdir(parents=True, exist_ok=True)
-        (new / _TRIAL).write_bytes(orjson.dumps(asdict(trial)))
+        staging.mkdir(parents=True, exist_ok=True)
+        (staging / _TRIAL).write_bytes(orjson.dumps(asdict(trial)))
         with suppress(OSError):  # another member with the same parameters was first
-            new.rename(model)
+            staging.rename(model)
     trial = _read(model)
     worst = -np.inf if task.metric in RISING else np.inf
     result = {
@@ -83,11 +83,11 @@ def _read(model: Path) -> Trial:
     return Trial(**orjson.loads((model / _TRIAL).read_bytes()))
 
 
-def _continued(before: Trial | None, config: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The parameters of a training that goes on with others."""
-    if before is None:
+def _continued(previous: Trial | None, config: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Returns the parent trial's parameters with ``config`` appended to their schedule."""
+    if previous is None:
         return config
-    past, rounds = before.parameters, before.parameters["rounds"]
+    past, rounds = previous.parameters, previous.parameters["rounds"]
     if parameters_at(past, rounds).items() >= config.items():
         return past
     return {**past, "schedule": [*past.get("schedule", []), [rounds, config]]}

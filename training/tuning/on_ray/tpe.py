@@ -1,4 +1,4 @@
-"""Optuna's tree-structured Parzen estimator (TPE), which can go on after a crash."""
+"""Optuna's tree-structured Parzen estimator (TPE), which can resume after a crash."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from tondo.training.tuning.trial import FAILED, STOPPED, Trial
 
 
 class TpeSearch(OptunaSearch):  # type: ignore[misc]
-    """Ray's searcher, which knows the trials that have ended. ``mode`` is max or min."""
+    """Ray's Optuna searcher, warm-started with finished trials. ``mode`` is max or min."""
 
-    def __init__(self, space: Space, mode: str, ended: Iterable[Trial]) -> None:
+    def __init__(self, space: Space, mode: str, finished: Iterable[Trial]) -> None:
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         warnings.filterwarnings("ignore", "Choices for a categorical distribution", UserWarning)
         ranges = {name: _distribution(option) for name, option in space.items()}
         self._tpe = optuna.samplers.TPESampler()
         super().__init__(ranges, metric="value", mode=mode, sampler=self._tpe)
-        for trial in ended:
+        for trial in finished:
             if trial.state != FAILED:
                 parameters, is_pruned = dict(trial.parameters), trial.state == STOPPED
                 self.add_evaluated_point(parameters, trial.value, pruned=is_pruned)
 
     def reseed(self, seed: int) -> None:
-        """Makes the next suggestion depend on the seed and on the trials that have ended only."""
+        """Makes the next suggestion depend only on the seed and the finished trials."""
         optuna.samplers.TPESampler.__init__(self._tpe, seed=seed)
 
 

@@ -1,4 +1,4 @@
-"""Gives the trials of a search to Ray Tune, and keeps what becomes of them."""
+"""Suggests trials to Ray Tune and records their results."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from tondo.training.tuning.search import Plan
 from tondo.training.tuning.trial import FAILED, FOLDS, Trial, ranked
 
 MEASURED = 3
-"""So many of the best trials are trained again, to see how far to trust their values."""
+"""The number of top trials that are rerun on folds to estimate their noise."""
 _BYTES_A_SECOND = 1_000_000
-"""How much data a trial is taken to process, until one has ended."""
+"""The assumed throughput of a trial, used until the first trial finishes."""
 
 
 class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
-    """Suggests the trials that the journal lacks: new ones, then the best without some of the rows.
+    """Suggests the trials missing from the journal, then fold reruns of the best trials.
 
-    As a stopper, it ends all trials when the budget is spent.
+    Also acts as the stopper that stops all trials when the budget is spent.
     """
 
     def __init__(self, plan: Plan, job: TrainingJob, journal: Journal, report: Report) -> None:
@@ -43,11 +43,11 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
             self._tpe = TpeSearch(plan.space, self.mode, journal.whole())
 
     def __getstate__(self) -> dict[str, Any]:
-        """Nothing of what Ray would save: a search goes on from its journal."""
+        """Gives Ray no state to save, because a search resumes from its journal."""
         return {}
 
     def suggest(self, trial_id: str) -> Mapping[str, Any] | str | None:
-        """The next trial; None while others have to end first."""
+        """Returns the next trial's config, or None while waiting for running trials."""
         trial = None if self.stop_all() else next(self._queue, None)
         if trial is not None:
             self._running[trial_id] = trial
@@ -56,18 +56,18 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         return Searcher.FINISHED if self.is_over() else None
 
     def is_over(self) -> bool:
-        """Whether no trial is to begin any more."""
+        """Whether there are no more trials to start."""
         return self._is_finished or self.stop_all()
 
     def on_trial_result(self, trial_id: str, result: Mapping[str, Any]) -> None:
-        """Takes note of a report."""
+        """Records a trial's intermediate result and compute time."""
         count(result.get("compute_time", ComputeTime()))
         self._running[trial_id] = result["trial"]
 
     def on_trial_complete(
         self, trial_id: str, result: Mapping[str, Any] | None = None, error: bool = False
     ) -> None:
-        """Keeps a trial that has ended. There is no result if its process died again and again."""
+        """Records a finished trial. ``result`` is None if its process died on every retry."""
         if result is not None:
             self.on_trial_result(trial_id, result)
         trial = self._running.pop(trial_id)
@@ -78,36 +78,36 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         self.keep(trial)
 
     def keep(self, trial: Trial) -> None:
-        """Writes a trial that has ended into the journal, and reports the progress."""
+        """Writes a finished trial to the journal and reports progress."""
         self.journal.write(trial)
         best = ranked(self.journal.trials, self.plan.metric)[:1]
         numbers = {f"best {self.plan.metric}": trial.value or 0.0 for trial in best}
         self._report(Progress("trials", len(self.journal.whole()), self.plan.trials, numbers))
 
     def __call__(self, trial_id: str, result: Mapping[str, Any]) -> bool:
-        """Stops no trial alone. Keeps the generations of a population, which has no searcher.
+        """Records the results of population based training, which has no searcher.
 
-        Those with the same parameters are one trial.
+        Generations with the same parameters count as one trial. Never stops a trial.
         """
         if "generation" in result:
             random.seed(self.job.seed + result["generation"])  # Ray draws the next one from it
             count(result["compute_time"])
-            ended = self.journal.whole()
-            if result["trial"].parameters not in [trial.parameters for trial in ended]:
-                self.keep(replace(result["trial"], number=len(ended)))
+            finished = self.journal.whole()
+            if result["trial"].parameters not in [trial.parameters for trial in finished]:
+                self.keep(replace(result["trial"], number=len(finished)))
         return False
 
     def stop_all(self) -> bool:
-        """Whether the budget is spent, or someone has cancelled the search."""
+        """Whether the budget is spent or the search was canceled."""
         spent = sum(t.seconds for t in (*self.journal.trials.values(), *self._running.values()))
         is_late = self.journal.seconds() >= self.plan.seconds
         return self.is_cancelled or is_late or spent >= self.plan.trial_seconds
 
     def expected_seconds(self) -> float:
-        """How long the remaining trials will take one after the other."""
+        """Estimates how long the remaining trials would take if run sequentially."""
         seconds = [trial.seconds for trial in self.journal.trials.values()]
-        each = np.mean(seconds or [self.job.train.stat().st_size / _BYTES_A_SECOND])
-        return float(each) * (self.plan.trials + FOLDS * MEASURED - len(seconds))
+        per_trial = np.mean(seconds or [self.job.train.stat().st_size / _BYTES_A_SECOND])
+        return float(per_trial) * (self.plan.trials + FOLDS * MEASURED - len(seconds))
 
     def _missing(self) -> Iterator[Trial | None]:
         for number in range(self.plan.trials if self.plan.method != "pbt" else 0):
@@ -122,8 +122,8 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
                     yield Trial(trial.number, trial.parameters, fold=fold)
 
     def _parameters(self, number: int) -> dict[str, Any]:
-        draws = np.random.default_rng([self.job.seed, number])
+        rng = np.random.default_rng([self.job.seed, number])
         if self.plan.method == "tpe":
-            self._tpe.reseed(int(draws.integers(1 << 32)))
+            self._tpe.reseed(int(rng.integers(1 << 32)))
             return dict(self._tpe.suggest(str(number)))
-        return {name: option.draw(draws) for name, option in self.plan.space.items()}
+        return {name: option.draw(rng) for name, option in self.plan.space.items()}

@@ -21,14 +21,14 @@ from tondo.training.tuning.on_ray.trials import JournaledSearch
 from tondo.training.tuning.trial import STOPPED, Trial
 
 _RETRIES = 3
-"""How often a trial starts again whose process died."""
+"""The number of retries for a trial whose process died."""
 
 
 @dataclass(frozen=True, slots=True)
 class Workers:
-    """The cluster that this process is connected to, and what each trial needs of it.
+    """The resources that each trial needs on the connected cluster.
 
-    Nodes with ``own_disks`` get copies of the job's files.
+    If ``own_disks`` is set, nodes share no disk and get copies of the job's files.
     """
 
     needed: tune.PlacementGroupFactory
@@ -36,7 +36,7 @@ class Workers:
 
 
 def result_of(trial: Trial) -> dict[str, Any]:
-    """What Ray Tune gets to know of a trial. Those without all rows are never too far behind."""
+    """Converts a trial to a Ray Tune result. Fold reruns report 0 rounds to avoid pruning."""
     return {
         "trial": trial,
         "value": trial.value,
@@ -49,14 +49,14 @@ def result_of(trial: Trial) -> dict[str, Any]:
 def spread(
     searcher: JournaledSearch, scheduler: TrialScheduler, task: Task, folder: Path, workers: Workers
 ) -> None:
-    """Runs the remaining trials, as many at a time as there is room for."""
+    """Runs the remaining trials in parallel, up to the cluster's capacity."""
     paths = (task.job.train, task.job.validate) if workers.own_disks else ()
     trial = tune.with_parameters(search_trial, task=task, files=[carried(path) for path in paths])
     run(searcher, trial, folder, workers, search_alg=searcher, scheduler=scheduler, num_samples=-1)
 
 
 def run(
-    searcher: JournaledSearch, trial: Any, folder: Path, workers: Workers | None, **how: Any
+    searcher: JournaledSearch, trial: Any, folder: Path, workers: Workers | None, **options: Any
 ) -> None:
     """Runs Ray Tune, in a thread because it would take over the signals that cancel a search."""
     # The journal has all results, and the run reports its progress itself.
@@ -64,7 +64,7 @@ def run(
     shutil.rmtree(folder / "tune", ignore_errors=True)
     tuner = tune.Tuner(
         tune.with_resources(trial, workers.needed if workers else {"cpu": 1}),
-        tune_config=tune.TuneConfig(reuse_actors=True, **how),
+        tune_config=tune.TuneConfig(reuse_actors=True, **options),
         run_config=tune.RunConfig(
             name="tune",
             storage_path=str(folder.absolute()),
@@ -73,16 +73,16 @@ def run(
             verbose=0,
         ),
     )
-    with ThreadPoolExecutor(1) as thread:
+    with ThreadPoolExecutor(1) as executor:
         try:
-            thread.submit(tuner.fit).result()
+            executor.submit(tuner.fit).result()
         except BaseException:
             searcher.is_cancelled = True
             raise
 
 
 def search_trial(config: Mapping[str, Any], task: Task, files: Sequence[Carried]) -> None:
-    """One trial, on a worker."""
+    """Runs one trial on a worker."""
     if files:
         job = with_files(task.job, files)
         task = replace(task, job=job, folds=job.train.parent)
@@ -90,12 +90,12 @@ def search_trial(config: Mapping[str, Any], task: Task, files: Sequence[Carried]
 
     def report(trial: Trial) -> None:
         nonlocal meter
-        taken, meter = meter.taken(), new_meter()
-        tune.report({**result_of(trial), "compute_time": taken})
+        usage, meter = meter.taken(), new_meter()
+        tune.report({**result_of(trial), "compute_time": usage})
 
     report(run_trial(task, Trial(**config), report))
 
 
 def new_meter() -> Meter:
-    """Measures what a trial takes from now on."""
+    """Starts measuring the current trial's compute time."""
     return Meter(tune.get_context().get_trial_resources().required_resources.get("GPU", 0))
