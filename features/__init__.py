@@ -107,7 +107,7 @@ __all__ = [
     "when",
 ]
 
-if not TYPE_CHECKING:  # which would take every name for one of these
+if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
     __getattr__, __dir__ = names_of(
         "tondo.features",
         {

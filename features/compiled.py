@@ -1,6 +1,6 @@
 """The compiled module, ``native``; None if Tondo was built without a C compiler.
 
-Everything works without it, but a prediction takes half as long again.
+Everything works without it, but a prediction takes about 50% longer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Durations: numbers of microseconds that remember being lengths of time."""
+"""Durations: numbers of microseconds that keep track of their unit in arithmetic."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ FOREVER = 1 << 63
 CALENDAR = 3_652_059 * DAY
 """The years 1 to 9999: the longest duration allowed."""
 _TIMES_FROM = 10**14
-"""A plain number from here on, added to a duration, is a time (after 1973) and not a length."""
+"""In a sum with a duration, a plain number this large is a timestamp (after 1973)."""
 
 _Operation = Callable[[Any, Any], Any]
 
 
 def plain(number: Any) -> Any:
-    """A duration as a plain ``int`` or ``float``; anything else as it is."""
+    """Converts a duration to a plain ``int`` or ``float``; returns other values unchanged."""
     if isinstance(number, Duration):
         return int(number)
     return float(number) if isinstance(number, ScaledDuration | DurationPower) else number
@@ -51,7 +51,7 @@ def _unit(number: Any) -> int:
 
 
 def _sum(operation: _Operation, a: Any, b: Any) -> Any:
-    """``+``, ``-`` and ``%``, which keep the unit."""
+    """Applies ``+``, ``-`` or ``%``, preserving the unit."""
     result = operation(plain(a), plain(b))
     is_time = any(not is_duration(each) and each >= _TIMES_FROM for each in (a, b))
     return result if is_time else _with_unit(result, max(_unit(a), _unit(b)))
@@ -73,7 +73,7 @@ def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
 
 
 def _scaled(result: Any, length: Any, divisor: float) -> Any:
-    """A part of a duration is one too, but ``days(7) / 1e6`` is a number of seconds."""
+    """Attaches the unit to a scaled duration, unless it is in seconds, like ``days(7) / 1e6``."""
     unit = _unit(length) * divisor
     if is_multiple(unit, SECOND):
         return result
@@ -81,13 +81,13 @@ def _scaled(result: Any, length: Any, divisor: float) -> Any:
 
 
 def is_multiple(number: float, of: float) -> bool:
-    """Whether a number is one or more times another, apart from rounding errors."""
+    """Returns whether ``number`` is a positive multiple of ``of``, ignoring rounding errors."""
     times = number / of
     return 0.5 < times < math.inf and math.isclose(times, round(times), rel_tol=1e-13)
 
 
 def _methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]:
-    """The method for an operator, and the one for its operands in reverse."""
+    """Returns the normal and the reflected method for an operator."""
 
     def apply(a: Any, b: Any, other: Any) -> Any:
         is_time = isinstance(other, date | timedelta) or _numpy_kind(other) in ("m", "M")
@@ -101,7 +101,7 @@ def _methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]
 
 
 def _as_operand(value: Any, other: Any) -> Any:
-    """An operand in the form in which a duration can meet ``other``, a time or a timedelta."""
+    """Converts an operand to a type that is compatible with ``other``, a time or timedelta."""
     if value is other:
         length = as_duration(value)
         return value if _numpy_kind(value) else length
@@ -128,7 +128,7 @@ class _Arithmetic:
     __mul__, __rmul__ = _methods(_product, operator.mul)
     __truediv__, __rtruediv__ = _methods(_quotient, operator.truediv)
     __floordiv__, __rfloordiv__ = _methods(_quotient, operator.floordiv)
-    # NumPy's scalars now leave these to the duration too, and `int` does not know them.
+    # NumPy's scalars also defer these operators to the duration, and `int` cannot handle them.
     __lt__, __gt__ = _methods(_plainly, operator.lt)
     __le__, __ge__ = _methods(_plainly, operator.le)
     __eq__, __ne__ = _methods(_plainly, operator.eq)[0], _methods(_plainly, operator.ne)[0]
@@ -173,7 +173,7 @@ class Duration(_Arithmetic, int):
     __slots__ = ()
 
     def total_seconds(self) -> float:
-        """The length in seconds, as ``timedelta.total_seconds()`` gives it."""
+        """Returns the duration in seconds, like ``timedelta.total_seconds()``."""
         return int(self) / SECOND
 
 
@@ -193,13 +193,13 @@ class ScaledDuration(_Arithmetic, float):
 
 
 class DurationPower(float):
-    """A constant such as ``100 / hours(1)``, which expressions refuse: it is per microsecond."""
+    """A constant such as ``100 / hours(1)``, which expressions reject: it is per microsecond."""
 
     __slots__ = ()
 
     def __mul__(self, other: Any) -> Any:
         return (
-            self._kept(float(self) * plain(other), other)
+            self._wrap_result(float(self) * plain(other), other)
             if isinstance(other, Real)
             else NotImplemented
         )
@@ -207,31 +207,31 @@ class DurationPower(float):
     __rmul__ = __mul__
 
     def __truediv__(self, other: Any) -> Any:
-        return self._kept(float(self) / other, None)
+        return self._wrap_result(float(self) / other, None)
 
     def __neg__(self) -> DurationPower:
         return DurationPower(-float(self))
 
     @staticmethod
-    def _kept(result: Any, other: Any) -> Any:
+    def _wrap_result(result: Any, other: Any) -> Any:
         is_power = isinstance(result, float) and not is_duration(other)
         return DurationPower(result) if is_power else result
 
 
 def is_duration(value: Any) -> bool:
-    """Whether it is a result of ``days()`` and the like, or of arithmetic with one."""
+    """Returns whether a value is a duration, such as ``days(1)`` or ``hours(3) / 2``."""
     return isinstance(value, _Arithmetic)
 
 
 def from_timedelta(length: timedelta) -> Duration:
-    """A ``timedelta`` as a duration."""
+    """Converts a ``timedelta`` to a duration."""
     return Duration(length // timedelta(microseconds=1))
 
 
 def as_duration(value: Any) -> Any:
-    """A timedelta of Python, pandas or NumPy as a duration; anything else as it is.
+    """Converts a Python, pandas or NumPy timedelta to a duration; other values pass through.
 
-    Raises DefinitionError for one without a fixed length, such as a month or NaT.
+    Raises DefinitionError for a timedelta without a fixed length, such as a month or NaT.
     """
     if _numpy_kind(value) != "m":
         return from_timedelta(value) if isinstance(value, timedelta) else value
@@ -243,41 +243,41 @@ def as_duration(value: Any) -> Any:
 
 
 def milliseconds(count: int) -> Duration:
-    """``count`` milliseconds."""
+    """Returns a duration of ``count`` milliseconds."""
     return _length("milliseconds", count, MILLISECOND)
 
 
 def seconds(count: int) -> Duration:
-    """``count`` seconds."""
+    """Returns a duration of ``count`` seconds."""
     return _length("seconds", count, SECOND)
 
 
 def minutes(count: int) -> Duration:
-    """``count`` minutes."""
+    """Returns a duration of ``count`` minutes."""
     return _length("minutes", count, MINUTE)
 
 
 def hours(count: int) -> Duration:
-    """``count`` hours."""
+    """Returns a duration of ``count`` hours."""
     return _length("hours", count, HOUR)
 
 
 def days(count: int) -> Duration:
-    """``count`` days of 24 hours."""
+    """Returns a duration of ``count`` days of 24 hours each."""
     return _length("days", count, DAY)
 
 
 def _length(unit: str, count: Any, size: int) -> Duration:
     if is_duration(as_duration(count)):
         raise DefinitionError(
-            f"{unit}() was given a duration, not a number of {unit}", "Use that duration itself."
+            f"{unit}() was given a duration, not a number of {unit}", "Use the duration directly."
         )
     if isinstance(count, float) and count.is_integer():  # as total_seconds() gives
         count = int(count)
     if isinstance(count, bool) or not isinstance(count, Integral):
         raise DefinitionError(
             f"{unit}({count!r}) is not a whole number of {unit}",
-            "Use an int, if necessary of a smaller unit. For a column, write "
+            "Pass an int, using a smaller unit if necessary. For a column, write "
             f"col('n') * {unit}(1).",
         )
     _register_with_yaml()
@@ -300,7 +300,7 @@ def _register_with_yaml() -> None:
 
 
 def duration(us: int) -> str:
-    """A length of time in its largest whole unit: ``90min``."""
+    """Formats a duration in its largest whole unit, such as ``90min``."""
     us = plain(us)
     for unit, size in {"d": DAY, "h": HOUR, "min": MINUTE, "s": SECOND, "ms": MILLISECOND}.items():
         if us % size == 0:

@@ -1,4 +1,4 @@
-"""The errors of the platform: what happened, why, and a hint on what to do."""
+"""The platform's exceptions, each with a message and an optional hint."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ class DefinitionError(FeatureError):
 
 
 class BadInput(FeatureError):
-    """Data or a request from outside is invalid."""
+    """Input data or a request is invalid."""
 
 
 class NotFound(FeatureError):
-    """The name is unknown."""
+    """The requested resource does not exist."""
 
 
 class Conflict(FeatureError):
-    """Another process changed the same thing first, or has locked it."""
+    """Another process has modified or locked the resource."""
 
 
 class DamagedData(FeatureError):
@@ -43,7 +43,7 @@ class DamagedData(FeatureError):
 
 
 class QuotaExceeded(TondoError):
-    """A project's quota refused the request. Subclasses also have the type that sets the status."""
+    """A request exceeds a project's quota. Subclasses mix in the error that sets the status."""
 
 
 class Transient(Exception):
@@ -51,7 +51,7 @@ class Transient(Exception):
 
 
 class Unavailable(FeatureError, Transient):
-    """A store or server did not respond, so its answer is unknown."""
+    """A store or server did not respond, so the outcome is unknown."""
 
 
 class DeadlinePassed(Unavailable):
@@ -59,9 +59,9 @@ class DeadlinePassed(Unavailable):
 
 
 class Unfinished(Unavailable, DamagedData):
-    """A process that reads a model timed out or was killed, so the model is not known to be sound.
+    """A model could not be verified, because the process reading it timed out or was killed.
 
-    It is also a DamagedData, so that callers who only need a sound model can catch that alone.
+    It is also a DamagedData, so that callers that only need a valid model can catch that alone.
     """
 
 

@@ -30,10 +30,15 @@ __all__ = ["TondoError", "month_number", "read_files", "read_table"]
 def read_table(
     paths: str | Path | Sequence[str | Path], schema: Mapping[str, Any], **options: Any
 ) -> pa.Table:
-    """Reads files and folders into one table, as `tondo features ingest` would read them.
+    """Reads files and folders into one table, the same way as `tondo features ingest`.
 
-    ``options`` are those of a ``Source``, such as ``times=``. Raises BadInput if a file lacks a
-    column, or has a value that does not fit its type. The remarks of a load are warnings here.
+    Raises BadInput if a file is missing a column or has a value of the wrong type. Lesser problems
+    are issued as Python warnings.
+
+    Args:
+        paths: The files or folders to read.
+        schema: The type of each column, by name.
+        **options: The format options that ``Source`` accepts, such as ``times=``.
     """
     paths = [paths] if isinstance(paths, str | Path) else paths
     parts = []
@@ -49,7 +54,7 @@ def read_table(
 def read_files(
     folder: str | Path, name: str, schema: Mapping[str, Any], **options: Any
 ) -> tuple[dict[Path, pa.Table], list[str]]:
-    """The rows of each file of a table, the oldest first, and remarks on them.
+    """Reads a table's files, and returns the rows by file (oldest first) and any warnings.
 
     The first is the file ``name``.csv (or another format) in ``folder``. Those in the subfolder
     ``name`` follow, sorted by the years, months and numbers in their names. Raises NotFound if

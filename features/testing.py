@@ -1,4 +1,4 @@
-"""Support for tests: a clock that they set and advance."""
+"""A manually controlled clock for tests."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ __all__ = [
     "load_training_set",
 ]
 
-if not TYPE_CHECKING:  # which would take every name for one of these
+if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
     __getattr__, __dir__ = names_of(
         "tondo.training",
         {

@@ -16,7 +16,7 @@ from tondo.features.language.expressions import Expr
 from tondo.features.values.checks import set_fields
 
 _STEP_TYPES = ("Dataset", "Evaluation", "FittedModel", "Package", "RunContext")
-"""Types in the signatures of steps, which are too slow to import for a definition."""
+"""Types used in step signatures, which are too slow to import just to define a model."""
 _NAMES: dict[Any, str] = {
     Any: "a value",
     Expr: "an expression such as col('x')",

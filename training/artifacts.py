@@ -18,7 +18,7 @@ from tondo.training.package.digest import files_of, tree_digest
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _GONE = ".gone-"
-"""What the name of an artifact begins with while it is deleted."""
+"""The file name prefix of an artifact that is being deleted."""
 
 
 class ArtifactStore(Protocol):
@@ -29,7 +29,7 @@ class ArtifactStore(Protocol):
         ...
 
     def path(self, digest: str) -> Path:
-        """The path of an artifact, after verifying it. Raises NotFound or DamagedData.
+        """Verifies an artifact and returns its path. Raises NotFound or DamagedData.
 
         ``DIGEST/NAME`` is a folder in an artifact, such as a part of a package.
         """
@@ -44,18 +44,18 @@ class ArtifactStore(Protocol):
         ...
 
     def size(self, digest: str) -> int:
-        """The bytes of an artifact's files; 0 if it does not exist."""
+        """Returns an artifact's size in bytes, or 0 if it does not exist."""
         ...
 
     def remove(self, digest: str, before: int) -> bool:
         """Deletes an artifact unless it was stored, or stored again, since ``before`` (UTC µs).
 
-        It disappears as a whole. Returns whether it is gone.
+        The deletion is atomic. Returns whether the artifact is gone.
         """
         ...
 
     def keep_only(self, digests: Collection[str]) -> None:
-        """Removes all other artifacts and the remains of crashes.
+        """Removes all artifacts except ``digests``, and any partial files left by crashes.
 
         No other process may write to the store meanwhile.
         """
@@ -72,75 +72,75 @@ class LocalArtifacts(ArtifactStore):
         if not source.exists():
             raise NotFound(f"cannot store {source}: it does not exist")
         digest = tree_digest(source)
-        with self._writing(source.name):
+        with self._wrap_write_errors(source.name):
             try:
-                os.utime(self.place(digest))  # it is stored again
+                os.utime(self.place(digest))  # a new timestamp protects it from cleanup
             except FileNotFoundError:
                 self._store(digest, partial(copy_tree, source))
         return digest
 
     def add(self, digest: str, write: Callable[[Path], object]) -> None:
-        """Stores what ``write`` writes to a path. Raises DamagedData if it has another digest."""
-        with self._writing(f"artifact {digest[:12]}…"):
+        """Stores the content that ``write`` creates. Raises DamagedData on a digest mismatch."""
+        with self._wrap_write_errors(f"artifact {digest[:12]}…"):
             self._store(digest, write)
 
     def path(self, digest: str) -> Path:
         digest, _, part = digest.partition("/")
-        place = self.place(digest)
-        if not place.exists():
+        path = self.place(digest)
+        if not path.exists():
             raise NotFound(f"artifact {digest[:12]}… is not in {self._root}")
-        if tree_digest(place) != digest:
+        if tree_digest(path) != digest:
             raise DamagedData(
-                f"artifact {digest[:12]}… at {place} is damaged: its digest has changed",
+                f"artifact {digest[:12]}… at {path} is damaged: its digest has changed",
                 "Restore it from a backup, or train the model again. It was not loaded.",
             )
-        return part_of(place, part) if part else place
+        return part_of(path, part) if part else path
 
     def __contains__(self, digest: str) -> bool:
         return self.place(digest).exists()
 
     def size(self, digest: str) -> int:
-        place = self.place(digest)
-        files = files_of(place) if place.is_dir() else [place] if place.exists() else []
+        path = self.place(digest)
+        files = files_of(path) if path.is_dir() else [path] if path.exists() else []
         return sum(file.stat().st_size for file in files)
 
     def remove(self, digest: str, before: int) -> bool:
-        place, gone = self.place(digest), self._root / f"{_GONE}{digest}"
-        self._finish(before)  # what a killed process has left
-        if place.exists() and _time_of(place) < before:
-            place.rename(gone)
-            self._finish(before)
-        return not place.exists()
+        path, trash_path = self.place(digest), self._root / f"{_GONE}{digest}"
+        self._empty_trash(before)  # clean up after a killed process
+        if path.exists() and _time_of(path) < before:
+            path.rename(trash_path)
+            self._empty_trash(before)
+        return not path.exists()
 
-    def _finish(self, before: int) -> None:
-        """Deletes what was put aside, or puts it back if it was stored again just before."""
-        for gone in self._root.glob(f"{_GONE}*"):
-            if _time_of(gone) >= before:
-                _move(gone, self.place(gone.name.removeprefix(_GONE)))
-            delete(gone)
+    def _empty_trash(self, before: int) -> None:
+        """Completes pending deletions, but restores artifacts that were just stored again."""
+        for trash_path in self._root.glob(f"{_GONE}*"):
+            if _time_of(trash_path) >= before:
+                _move(trash_path, self.place(trash_path.name.removeprefix(_GONE)))
+            delete(trash_path)
 
     def keep_only(self, digests: Collection[str]) -> None:
-        for place in (*self.places(), *self._root.glob(".part-*")):
-            if place.name not in digests:
-                delete(place)
+        for path in (*self.places(), *self._root.glob(".part-*")):
+            if path.name not in digests:
+                delete(path)
 
     def digests(self) -> list[str]:
-        return [place.name for place in self.places()]
+        return [path.name for path in self.places()]
 
     def places(self) -> list[Path]:
-        """Where all artifacts are."""
+        """Returns the paths of all artifacts."""
         return [*self._root.glob("??/*")]
 
     def place(self, digest: str) -> Path:
-        """Where an artifact is, or would be. Raises BadInput for what is no digest."""
+        """Returns the storage path for a digest. Raises BadInput if the digest is invalid."""
         if not _DIGEST.fullmatch(digest):
             raise BadInput(
-                f"{digest!r} is not an artifact digest", "Give the 64 hex digits of a SHA-256."
+                f"{digest!r} is not an artifact digest", "Pass a SHA-256 digest (64 hex digits)."
             )
         return self._root / digest[:2] / digest
 
     @contextmanager
-    def _writing(self, what: str) -> Iterator[None]:
+    def _wrap_write_errors(self, what: str) -> Iterator[None]:
         try:
             yield
         except OSError as error:
@@ -150,25 +150,25 @@ class LocalArtifacts(ArtifactStore):
             ) from error
 
     def _store(self, digest: str, write: Callable[[Path], object]) -> None:
-        place = self.place(digest)
-        place.parent.mkdir(parents=True, exist_ok=True)
+        path = self.place(digest)
+        path.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".part-", dir=self._root) as folder:
             copy = Path(folder) / digest
             write(copy)
             if tree_digest(copy) != digest:
                 raise DamagedData(
-                    f"what was to be stored as artifact {digest[:12]}… is something else",
-                    "It changed meanwhile, or is damaged where it came from. Store it again.",
+                    f"the content of artifact {digest[:12]}… does not match its digest",
+                    "The source is damaged or changed during the copy. Store it again.",
                 )
             _sync(copy)
             os.utime(copy)
-            _move(copy, place)
-        _sync_folder(place.parent)
+            _move(copy, path)
+        _sync_folder(path.parent)
 
 
-def _time_of(place: Path) -> int:
-    """When an artifact was last stored, in UTC µs."""
-    return place.stat().st_mtime_ns // 1_000
+def _time_of(path: Path) -> int:
+    """Returns the time when an artifact was last stored, in UTC µs."""
+    return path.stat().st_mtime_ns // 1_000
 
 
 def delete(place: Path) -> None:
@@ -179,9 +179,9 @@ def delete(place: Path) -> None:
         place.unlink(missing_ok=True)
 
 
-def part_of(place: Path, name: str) -> Path:
-    """The folder of that name in an artifact. Raises NotFound."""
-    folders = {path.name: path for path in place.iterdir() if path.is_dir()}
+def part_of(artifact_path: Path, name: str) -> Path:
+    """Returns the named subfolder of an artifact. Raises NotFound."""
+    folders = {path.name: path for path in artifact_path.iterdir() if path.is_dir()}
     if name not in folders:
         raise NotFound(f"this model has no part {name!r}", did_you_mean(name, folders, "parts"))
     return folders[name]
@@ -195,12 +195,12 @@ def copy_tree(source: Path, copy: Path) -> None:
         shutil.copytree(source, copy, copy_function=shutil.copyfile)
 
 
-def _move(copy: Path, place: Path) -> None:
+def _move(copy: Path, artifact_path: Path) -> None:
     try:
-        copy.rename(place)
+        copy.rename(artifact_path)
     except OSError:
         # Another process stored the same content first.
-        if not place.exists():
+        if not artifact_path.exists():
             raise
 
 

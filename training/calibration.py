@@ -1,4 +1,4 @@
-"""Warns about probabilities that rank rows well, but are too far off to be used as such."""
+"""Warns about poorly calibrated probabilities."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tondo.training.package.arrays import Floats
 
 _STANDARD_ERRORS = 3
 _RELATIVE_BIAS = 0.5
-"""The difference that matters, as a share of the rate of the rarer outcome."""
+"""The smallest bias to report, as a fraction of the rarer outcome's rate."""
 _SMALLEST = 1e-7
 _HINT = (
     "Use them only for ranking, or look for the cause: class weights, sampling, overfitting, or a "
@@ -19,7 +19,7 @@ _HINT = (
 
 
 def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
-    """A remark if the test scores are clearly biased, or have a higher log loss than a constant.
+    """Yields a warning if test scores are biased, or have a higher log loss than a constant.
 
     ``scores`` has one probability per row, or one per class, of which ``labels`` are the indexes.
     """
@@ -44,5 +44,5 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
 
 
 def _is_clearly_positive(values: Floats) -> bool:
-    """Whether the mean is further above zero than chance explains."""
+    """Returns whether the mean is significantly above zero."""
     return bool(values.mean() > _STANDARD_ERRORS * values.std() / np.sqrt(len(values)))

@@ -39,7 +39,7 @@ Evaluate = Callable[["RunContext", "Dataset", "Package"], "Evaluation"]
 
 FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text")
 SPOT = "tondo-spot"
-"""The label of nodes that may be taken away; its value is ``true``."""
+"""The label of spot (preemptible) nodes; its value is ``true``."""
 STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LISTS = ("baselines", "without")
@@ -48,16 +48,20 @@ _FITTING = ("half_life", "refit")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Spine:
-    """The rows to learn from: a table with keys, time and label.
+    """The table of training examples, with entity keys, a timestamp and a label.
 
-    ``table`` is the name of a lake table, or a source, which may be read in place.
-    ``label`` is a column, or an expression over the table's columns; a mapping has the label of
-    each number that the model answers. Rows without a label, and rows for which ``where`` is not
-    true, are left out. If the rows are outcomes of prediction requests, ``served`` names the column
-    with the request id. The model then learns from the feature values that were used in the
-    prediction, instead of a join with history. ``group`` names the column that says which rows are
-    ranked together. Rows of a source without ``event_time`` need no ``time``: theirs is when they
-    came.
+    For example: ``Spine("orders", time="ordered_at", label=col("delay") > 15)``.
+
+    Args:
+        table: The name of a lake table, or a source, which may be read in place.
+        time: The timestamp column. Optional for a source without ``event_time``, whose rows
+            use their arrival time.
+        label: A column, an expression over the table's columns, or a mapping with one label
+            per model output. Rows without a label are skipped.
+        where: A filter. Only rows for which it is true are used.
+        served: The request ID column, if the rows are outcomes of predictions. The model is
+            then trained on the feature values that were served, instead of a historical join.
+        group: The column that identifies the rows that are ranked together.
     """
 
     table: str | Source
@@ -71,16 +75,16 @@ class Spine:
         check_fields(self)
         if isinstance(self.label, str) and not self.label:
             raise DefinitionError(
-                f"the spine of {self.place} has no label", "Name the column to learn with label=."
+                f"the spine of {self.place} has no label", "Set label= to the column to predict."
             )
 
     @property
     def place(self) -> str:
-        """The name of the lake table, or the address of the table outside."""
+        """The name of the lake table, or the location of the external table."""
         return self.table if isinstance(self.table, str) else self.table.table
 
     def labels(self) -> dict[str, Expr]:
-        """The expression of each label by name, "" for a single one."""
+        """Returns the label expressions by name. A single label is named ""."""
         labels = self.label if isinstance(self.label, Mapping) else {"": self.label}
         return {
             name: col(label) if isinstance(label, str) else label for name, label in labels.items()
@@ -98,8 +102,8 @@ def _whole(name: str, value: Any) -> int:
     try:
         number = int(value)
     except (TypeError, ValueError, OverflowError):
-        what = f"{name}={value} is not a whole number"
-        raise DefinitionError(what, f"Write for example {name}=100.") from None
+        message = f"{name}={value} is not a whole number"
+        raise DefinitionError(message, f"Pass an integer, such as {name}=100.") from None
     if not -(2**63) <= number < 2**64:
         raise DefinitionError(f"{name}={value} is too large", "Choose a smaller number.")
     return number
@@ -113,26 +117,27 @@ def _moment(name: str, value: Any) -> datetime | int:
         moment = None
     if isinstance(moment, bool) or not isinstance(moment, (datetime, int)):
         raise DefinitionError(
-            f"{name}={value} is not a time", "Write it like 2013-11-01T00:00:00-04:00."
+            f"{name}={value} is not a time", "Use the format 2013-11-01T00:00:00-04:00."
         )
     if isinstance(moment, datetime) and moment.tzinfo is None:
-        what = f"{name}={value} has no time zone"
-        raise DefinitionError(what, f"Write {moment.isoformat()}Z if it is UTC.")
+        message = f"{name}={value} has no time zone"
+        raise DefinitionError(message, f"Write {moment.isoformat()}Z if it is UTC.")
     return micros(moment) if isinstance(moment, datetime) else moment
 
 
 @dataclass(frozen=True, slots=True)
 class Gates:
-    """What a candidate must achieve on the test split to replace the champion.
+    """The requirements that a candidate must meet on the test split to replace the champion.
 
-    ``min_primary`` is the worst acceptable value of the primary metric. ``max_loss`` is how much
-    worse than the champion it may be on the same rows. ``max_calibration_error`` limits the
-    difference between predicted and observed rates. ``max_logloss_rise`` is the share by which the
-    log loss of probabilities may exceed the champion's; None allows any.
-
-    With ``significance``, such as 0.01, chance does not decide: a candidate only counts as worse
-    than the champion if a paired test shows it at this level, and it must beat a constant
-    prediction by more than chance.
+    Args:
+        min_primary: The worst acceptable value of the primary metric.
+        max_loss: How much worse than the champion the candidate may score on the same rows.
+        max_calibration_error: The maximum difference between predicted and observed rates.
+        max_logloss_rise: The fraction by which the log loss may exceed the champion's, or
+            None for no limit.
+        significance: A significance level, such as 0.01. If set, a candidate only counts as
+            worse than the champion if a paired test shows it at this level, and it must be
+            significantly better than a constant prediction.
     """
 
     min_primary: float | None = None
@@ -146,20 +151,23 @@ class Gates:
         if self.significance is not None and not 0 < self.significance <= 0.5:
             raise DefinitionError(
                 f"significance={self.significance} is not a level between 0 and 0.5",
-                "Write significance=0.01 to hold one in a hundred equally good versions.",
+                "For example, significance=0.01 holds back 1% of equally good versions.",
             )
 
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """What a step needs from the cluster: workers, and the CPUs and GPUs of each.
+    """The cluster resources that a training step needs.
 
-    With two numbers of ``workers``, the least and the most, a training takes as many as there is
-    room for, and adapts when nodes come and go.
-
-    ``gpus`` may be a fraction, and ``gpu_type`` is Ray's name for them, such as ``H100``.
-    ``memory`` is in bytes. ``spot`` asks for nodes that may be taken away, False for others. A step
-    that takes longer than ``time_limit``, such as ``hours(2)``, is ended.
+    Args:
+        workers: The number of workers, or a ``(min, max)`` range. With a range, the run uses
+            as many as fit and adapts when nodes join or leave.
+        cpus: CPUs per worker.
+        gpus: GPUs per worker; may be a fraction.
+        gpu_type: Ray's name for the GPU type, such as ``H100``.
+        memory: Memory in bytes.
+        spot: True to require spot nodes, False to avoid them, None for any node.
+        time_limit: The duration after which the step is stopped, such as ``hours(2)``.
     """
 
     workers: int | tuple[int, int] = 1
@@ -179,21 +187,21 @@ class Resources:
                 self, time_limit=checked_duration("Resources", "time_limit", self.time_limit)
             )
         if min(self.cpus, self.gpus, self.memory) < 0:
-            raise DefinitionError("resources cannot be negative", "Leave out what is not needed.")
-        least, most = self.workers if isinstance(self.workers, tuple) else (self.workers,) * 2
-        if not 0 <= least <= most:
+            raise DefinitionError("resources cannot be negative", "Omit the ones you don't need.")
+        minimum, maximum = self.workers if isinstance(self.workers, tuple) else (self.workers,) * 2
+        if not 0 <= minimum <= maximum:
             raise DefinitionError(
-                f"workers={self.workers} is not a number of workers",
+                f"workers={self.workers} is not a valid worker count",
                 "Write workers=2, or workers=(1, 4) for 1 to 4.",
             )
         if self.gpu_type and not self.gpus:
             raise DefinitionError(
-                f"resources name a GPU ({self.gpu_type}), but no number of them", "Add gpus=1."
+                f"gpu_type is set ({self.gpu_type}), but gpus is not", "Add gpus=1."
             )
 
     @property
     def labels(self) -> dict[str, str]:
-        """The labels that a node must have, as Ray selects them."""
+        """The Ray label selector that a node must match."""
         if self.spot is None:
             return {}
         return {SPOT: "true"} if self.spot else {SPOT: "!true", "ray.io/market-type": "!spot"}
@@ -201,22 +209,35 @@ class Resources:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class CanvasModel:
-    """The definition of a model: data, feature service, columns, parameters, gates, and steps.
+    """The definition of a model: data, feature service, columns, parameters, gates and steps.
 
-    ``columns`` are expressions over the service's outputs (``ref("view:feature")``). By default,
-    every output that a model can read is a column. ``answer`` is what the model returns for a row:
-    a ``probability``, one of several ``classes``, a ``value``, several ``values``, ``quantiles``, a
-    score for ``ranking``, or one for the ``retrieval`` of items, whose label is the chosen item. By
-    default the ``objective`` among the parameters decides, and without one it is a probability.
-    ``quantiles`` are the levels of such answers. ``framework`` is ``xgboost`` or ``lightgbm``, or
-    for a neural network ``torch``, and ``text`` if it reads texts; rounds of networks are epochs.
-    ``baselines`` are other services to train the same model on, for comparison. ``search`` has the
-    ranges for ``tondo tune`` by parameter. ``prepare``, ``train``, ``assemble`` and ``evaluate``
-    replace the default steps in ``tondo.training.steps``. ``resources`` are those of the trainer's
-    workers; a step in ``step_resources`` runs in a process of its own with these. ``without`` names
-    columns to leave out; what only they need is not read. With ``half_life``, such as ``days(90)``,
-    a training row counts half as much as one that is this much newer. With ``refit``, the model is
-    trained a second time, on the training and validation rows, for the best number of rounds.
+    Args:
+        family: The model family, as ``project.problem`` in lower case.
+        service: The feature service that provides the inputs.
+        spine: The training examples and their label.
+        split: Divides the rows into training, validation and test sets.
+        columns: Expressions over the service's outputs (``ref("view:feature")``), by name.
+            Defaults to every output that a model can read.
+        parameters: The framework's hyperparameters.
+        rounds: The maximum number of boosting rounds, or epochs for a neural network.
+        metric: The primary metric. The default depends on ``answer``.
+        gates: The requirements for replacing the champion.
+        baselines: Other feature services to train the same model on, for comparison.
+        resources: The resources of the trainer's workers.
+        framework: ``xgboost``, ``lightgbm``, ``torch`` (a neural network) or ``text`` (a
+            neural network for text).
+        prepare: Replaces the default step in ``tondo.training.steps``, as do ``train``,
+            ``assemble`` and ``evaluate``.
+        search: The range of each parameter for ``tondo tune``.
+        answer: The output type: ``probability``, ``classes``, ``value``, ``values``,
+            ``quantiles``, ``ranking`` or ``retrieval`` (whose label is the chosen item).
+            Inferred from the ``objective`` parameter if set; otherwise ``probability``.
+        quantiles: The levels to predict when ``answer`` is ``quantiles``.
+        step_resources: Resources by step name. Each listed step runs in its own process.
+        without: Columns to exclude. Features that only these columns use are not read.
+        half_life: The age over which a training row's weight halves, such as ``days(90)``.
+        refit: Whether to retrain on the training and validation rows together, for the best
+            number of rounds.
     """
 
     family: str
@@ -273,8 +294,8 @@ class CanvasModel:
             )
         for name in read_space(self.search)[1]:
             raise DefinitionError(
-                f"{self.family}: the search of {name} has a single value",
-                "Put it into parameters, or write a range like 2..8.",
+                f"{self.family}: the search range for {name} has a single value",
+                "Move it to parameters, or use a range like 2..8.",
             )
         for name in ("rounds", "report_every"):
             if getattr(self, name) < 1:
@@ -310,7 +331,7 @@ class CanvasModel:
             )
         if self.framework not in ("xgboost", "lightgbm") or self.answer_kind == "ranking":
             raise DefinitionError(
-                f"{self.family}: half_life needs xgboost or lightgbm, and is not for rankings",
+                f"{self.family}: half_life needs xgboost or lightgbm, and does not support ranking",
                 "Remove half_life, and shorten the training period instead.",
             )
 
@@ -318,41 +339,41 @@ class CanvasModel:
         """Checks that answer, objective, label and group fit together."""
         if self.answer and self.answer not in KINDS:
             raise DefinitionError(
-                f"{self.family}: a model cannot answer {self.answer!r}",
+                f"{self.family}: unknown answer type {self.answer!r}",
                 did_you_mean(self.answer, KINDS, "kinds of answers"),
             )
         kind = kind_of(self.objective)
         if kind != self.answer_kind and (kind, self.answer) != ("value", "values"):
             raise DefinitionError(
-                f"{self.family}: {self.objective} learns {kind}, not {self.answer}",
-                "Leave the objective out, or choose one that fits the answer.",
+                f"{self.family}: objective {self.objective} predicts {kind}, not {self.answer}",
+                "Remove the objective, or choose one that matches answer=.",
             )
         if not all(0 < level < 1 for level in self.quantiles):
             raise DefinitionError(f"{self.family}: quantiles must be between 0 and 1")
         if self.spine.time == ARRIVED and not self.split.columns:
             raise DefinitionError(
-                f"{self.family} splits its rows by time, but its spine names none",
-                "Name it with Spine(time=…), or use a RandomSplit.",
+                f"{self.family} splits its rows by time, but its spine has no time column",
+                "Set one with Spine(time=…), or use a RandomSplit.",
             )
         if self.answer_kind == "ranking" and not self.spine.group:
             raise DefinitionError(
-                f"{self.family} ranks rows, but does not say which belong together",
-                "Name the column with their common id: Spine(group=...).",
+                f"{self.family} ranks rows, but its spine has no group column",
+                "Set Spine(group=...) to the ID column shared by rows that are ranked together.",
             )
         if self.answer_kind == "retrieval" and not self.parameters.get("items"):
             raise DefinitionError(
-                f"{self.family} retrieves items, but does not say which columns describe them",
+                f"{self.family} retrieves items, but the 'items' parameter is not set",
                 "Write framework='torch' and name the item's views: parameters={'items': [...]}.",
             )
         if isinstance(self.spine.label, Mapping) != (self.answer == "values"):
             raise DefinitionError(
-                f"{self.family}: several labels and several values need each other",
+                f"{self.family}: multiple labels and answer='values' must be used together",
                 'Write answer="values" and label={"width": "width_cm", "height": "height_cm"}.',
             )
 
     @property
     def answer_kind(self) -> str:
-        """What the model returns for a row: ``answer``, or what its objective learns."""
+        """The model's output type: ``answer`` if set, otherwise inferred from the objective."""
         objective = str(self.parameters.get("objective", ""))
         return self.answer or (kind_of(objective) if objective else "probability")
 
@@ -364,12 +385,12 @@ class CanvasModel:
 
     @property
     def left_out(self) -> frozenset[str]:
-        """The names of the columns to leave out, as the matrix has them."""
+        """The matrix column names that ``without`` excludes."""
         return frozenset(name.replace(":", "__") for name in self.without)
 
     @property
     def kind(self) -> Kind:
-        """What models with this kind of answer are trained and judged by."""
+        """The default objective and the metrics for the model's output type."""
         return KINDS[self.answer_kind]
 
     @property
@@ -378,7 +399,7 @@ class CanvasModel:
         return str(self.parameters.get("objective", self.kind.objective))
 
     def with_settings(self, settings: Mapping[str, Any]) -> CanvasModel:
-        """The model with other settings, as ``tondo train --set`` gives them.
+        """Returns a copy of the model with overrides from ``tondo train --set``.
 
         ``train_until``, ``validate_until`` and ``test_until`` move the ends of the split.
         ``baselines`` and ``without`` are comma-separated lists, or ``none``. Any other name is a
@@ -402,7 +423,7 @@ class CanvasModel:
         return replace(self, split=self.split.ending(**ends), parameters=parameters, **changes)
 
     def settings(self) -> dict[str, Any]:
-        """All settings that affect the trained model, as data for the lineage."""
+        """Returns all settings that affect the trained model, for its lineage."""
         settings = {name: getattr(self, name) for name in SETTINGS}
         settings |= {name: value for name in _FITTING if (value := getattr(self, name))}
         if self.without:

@@ -34,7 +34,7 @@ from tondo.training.target_remarks import CHAMPION_TOLERANCE, weak_target_remark
 Join = Callable[[ServicePlan, pa.Table], pa.Table]
 """Adds a plan's features to rows with their time, keys and request fields; keeps their order."""
 FEWEST_ROWS = 30
-"""If fewer test rows are new to the champion, they cannot tell which version is better."""
+"""The minimum number of test rows unseen by the champion for a meaningful comparison."""
 _AUC_NOISE = 0.1
 
 
@@ -76,13 +76,14 @@ def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Comparison:
-    """The metrics of the champion on the test rows that it has not learned from.
+    """The champion's metrics on the test rows that it was not trained on.
 
-    ``problem`` says why it has none. If it has learned from some test rows, ``candidate`` has the
-    candidate's metrics on the others, and ``note`` says which these are. If it may have learned
-    from all, ``flattered`` has its metrics nevertheless: they cannot show that it is better, but a
-    candidate that reaches them is good enough. ``margin`` is the difference in a metric that may be
-    chance. Without a champion, all are empty.
+    ``problem`` explains why there are no metrics. If the champion was trained on some test rows,
+    ``candidate`` has the candidate's metrics on the remaining rows, which ``note`` describes. If it
+    may have been trained on all of them, ``flattered`` has its possibly inflated metrics: they
+    cannot prove that it is better, but a candidate that matches them is good enough. ``margin``
+    returns the metric difference that may be due to chance. Without a champion, all fields are
+    empty.
     """
 
     champion: Numbers | None = None
@@ -96,7 +97,7 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Champion:
-    """The version to beat. Without ``learned``, the caller vouches that the test rows are new."""
+    """The version to beat. If ``learned`` is None, the test rows are assumed to be unseen."""
 
     package: Package
     learned: LearnedRows | None = None
@@ -106,29 +107,31 @@ class Champion:
 def compare_with_champion(
     model: CanvasModel, dataset: Dataset, scores: Floats, champion: Champion
 ) -> Comparison:
-    """Measures the champion on the candidate's test rows, with the features that it learned.
+    """Evaluates the champion on the candidate's test rows, using the champion's features.
 
     ``scores`` are the candidate's. Raises Unavailable after a timeout or an outage, which must not
     become the gates' decision.
     """
-    ours, theirs = dataset.answer, champion.package.manifest.answer
+    answer, champion_answer = dataset.answer, champion.package.manifest.answer
     # Classes may differ, other parts may not.
-    if ours != theirs and not ours.kind == theirs.kind == "classes":
-        return Comparison(problem=f"it answers {_described(theirs)}, not {_described(ours)}")
+    if answer != champion_answer and not answer.kind == champion_answer.kind == "classes":
+        return Comparison(
+            problem=f"it predicts {_described(champion_answer)}, not {_described(answer)}"
+        )
     test, total = dataset.test, len(dataset.test.label)
     unseen, is_certain = unseen_rows(model, test, champion.learned)
-    candidate = Predictions(outcomes(test, scores).take(unseen), ours)
+    candidate = Predictions(outcomes(test, scores).take(unseen), answer)
     problem = ""
     if len(unseen) < total and (
         len(unseen) < FEWEST_ROWS or candidate.metric(model.metric) is None
     ):
-        share = f"{total - len(unseen):,} of the" if len(unseen) else "all"
-        verb = "has learned" if is_certain else "may have learned"
-        problem = f"it {verb} from {share} {total:,} test rows, or from later ones"
+        amount = f"{total - len(unseen):,} of the" if len(unseen) else "all"
+        verb = "was trained" if is_certain else "may have been trained"
+        problem = f"it {verb} on {amount} {total:,} test rows, or on later ones"
         if is_certain:
             return Comparison(problem=f"{problem}; test on newer rows, or with its split")
     try:
-        measured = _champion_outcomes(dataset, champion)
+        champion_outcomes = _champion_outcomes(dataset, champion)
     except Unavailable as error:
         raise type(error)(
             f"the champion could not be measured: {error.what}", error.hint
@@ -138,8 +141,8 @@ def compare_with_champion(
     except CodeFailed as error:
         return Comparison(problem=str(error).partition("\n")[0])
     if problem:
-        return Comparison(problem=problem, flattered=measure(measured, theirs))
-    rival = Predictions(measured.take(unseen), theirs)
+        return Comparison(problem=problem, flattered=measure(champion_outcomes, champion_answer))
+    rival = Predictions(champion_outcomes.take(unseen), champion_answer)
 
     def margin(metric: str) -> float:
         if (level := model.gates.significance) is None:
@@ -147,23 +150,24 @@ def compare_with_champion(
         groups = groups_of(model, test.table)[unseen]
         return chance_margin(metric, candidate, rival, groups, level)
 
-    comparison = Comparison(measure(rival.outcomes, theirs), margin=margin)
-    if ours.kind == "values":
+    comparison = Comparison(measure(rival.outcomes, champion_answer), margin=margin)
+    if answer.kind == "values":
         rows, champions = candidate.outcomes, rival.outcomes.score
         weak = weak_target_remarks(
-            ours.names, rows.label, rows.score, "the champion", champions, CHAMPION_TOLERANCE
+            answer.names, rows.label, rows.score, "the champion", champions, CHAMPION_TOLERANCE
         )
         comparison = replace(comparison, remarks=tuple(weak))
     if len(unseen) == total:
         return comparison
-    note = f"the {len(unseen):,} of {total:,} test rows that the champion has not learned from"
-    return replace(comparison, candidate=measure(candidate.outcomes, ours), note=note)
+    note = f"the {len(unseen):,} of {total:,} test rows that the champion was not trained on"
+    return replace(comparison, candidate=measure(candidate.outcomes, answer), note=note)
 
 
 def decline_remark(primary: str, now: Numbers, recorded: Numbers) -> str:
-    """A remark if the champion does so badly that the label may have changed; "" otherwise.
+    """Returns a warning if the champion scores so badly that the label may have changed, or "".
 
-    ``now`` has its metrics on the candidate's test rows, ``recorded`` those on its own.
+    ``now`` has its metrics on the candidate's test rows, and ``recorded`` its original test
+    metrics.
     """
     for metric in ("auc", primary):
         value, before = now.get(metric), recorded.get(metric)
@@ -192,7 +196,7 @@ def _has_collapsed(metric: str, value: float, before: float | None) -> bool:
 
 
 def unseen_rows(model: CanvasModel, test: Split, learned: LearnedRows | None) -> tuple[Ints, bool]:
-    """The indexes of the rows that are new to the champion, and whether it knows the others."""
+    """Returns the indexes of test rows the champion has not seen, and whether that is certain."""
     if learned is None:
         return np.arange(len(test.label)), True
     is_learned, is_certain = learned.among(model, test.table)
@@ -202,7 +206,7 @@ def unseen_rows(model: CanvasModel, test: Split, learned: LearnedRows | None) ->
 
 
 def _champion_outcomes(dataset: Dataset, champion: Champion) -> Outcomes:
-    """The champion's predictions of all test rows. Raises what keeps it from predicting."""
+    """Returns the champion's predictions for all test rows. Prediction errors propagate."""
     package, test, answer = champion.package, dataset.test, champion.package.manifest.answer
     rows = _their_features(test.table, dataset.plan, package.plan, champion.join)
     items = items_of(dataset)
@@ -220,13 +224,15 @@ def _described(answer: Answer) -> str:
 
 
 def _their_features(
-    rows: pa.Table, ours: ServicePlan, theirs: ServicePlan, join: Join | None
+    rows: pa.Table, candidate_plan: ServicePlan, champion_plan: ServicePlan, join: Join | None
 ) -> pa.Table:
-    """Rows of our plan with the outputs of their plan, in the same order."""
-    if covers(ours, theirs):
+    """Returns the candidate's rows with the champion's features, in the same order."""
+    if covers(candidate_plan, champion_plan):
         return rows
     if join is None:
-        raise BadInput(f"the features of service {theirs.name!r} have changed since it was trained")
-    outputs = {output.column for output in ours.outputs}
+        raise BadInput(
+            f"the features of service {champion_plan.name!r} have changed since it was trained"
+        )
+    outputs = {output.column for output in candidate_plan.outputs}
     spine = rows.select([name for name in rows.column_names if name not in outputs])
-    return join(replace(theirs, lag=ours.lag), spine)
+    return join(replace(champion_plan, lag=candidate_plan.lag), spine)

@@ -18,19 +18,19 @@ from tondo.training.paired import Predictions, advantage, chance_margin, groups_
 from tondo.training.training_rows import combined, recency_weights
 
 _LEVEL = 0.05
-"""How often a useless model may appear to be better than a constant beyond doubt."""
+"""The significance level for the comparison with a constant."""
 _ROUNDING = 1e-6
 
 
 @dataclass(frozen=True, slots=True)
 class ConstantCheck:
-    """Why a model is no better than a constant (``problem``), or may not be (``doubt``)."""
+    """The reason a model fails to beat a constant (``problem``), or may fail to (``doubt``)."""
 
     problem: str = ""
     doubt: str = ""
 
     def why_held(self, gates: Gates) -> str:
-        """Why these gates hold the model; "" if they do not."""
+        """Returns the reason the gates hold the model back, or "" if it passes."""
         return self.problem or (self.doubt if gates.significance else "")
 
 
@@ -40,9 +40,9 @@ class _Guessing(Predictions):
     def metric(self, name: str, rows: Ints | None = None) -> float | None:
         """The expected macro F1, so that the reference adds no noise of its own."""
         labels = self.outcomes.label if rows is None else self.outcomes.label[rows]
-        known = labels[labels >= 0]
-        share = len(known) / len(labels)
-        return 2 * share / (1 + share) / max(len(np.unique(known)), 1)
+        valid_labels = labels[labels >= 0]
+        fraction = len(valid_labels) / len(labels)
+        return 2 * fraction / (1 + fraction) / max(len(np.unique(valid_labels)), 1)
 
 
 def check_against_constant(
@@ -51,14 +51,14 @@ def check_against_constant(
     """Compares a model's primary metric on the test rows with that of the best known constant.
 
     The constant is fitted to the training rows, to the validation rows, or to the rows and weights
-    that the model has learned from, whichever is best. On macro F1, random guessing beats every
+    that the model was trained on, whichever is best. On macro F1, random guessing beats every
     constant, so the model must beat that instead.
     ``test`` has the model's scores. Those of the ``validation`` rows are only computed if the test
-    rows alone do not rule out chance. They are None if the model has learned those rows.
+    rows alone do not rule out chance. They are None if the model was trained on those rows.
     """
     metric, answer = model.metric, dataset.answer
-    ours = _predictions(answer, [dataset.test], test)
-    value = ours.metric(metric)
+    candidate = _predictions(answer, [dataset.test], test)
+    value = candidate.metric(metric)
     if value is None or not np.isfinite(test).any() or not np.isfinite(value):
         return ConstantCheck()  # the gates give the reason
 
@@ -76,29 +76,29 @@ def check_against_constant(
     def is_beyond_chance(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
         return lead(predictions, other) > chance_margin(metric, predictions, other, groups, _LEVEL)
 
-    learned = combined(dataset.train, dataset.validate) if model.refit else dataset.train
-    alike = constant(learned, dataset.test, is_weighted=True)
-    plain = (constant(fitted, dataset.test) for fitted in (dataset.train, dataset.validate))
-    constants = [reference([dataset.test], scores) for scores in (*plain, alike)]
-    theirs = min(constants, key=lambda each: lead(ours, each))
-    bound = theirs.metric(metric) or 0.0
-    rival = "random guessing" if isinstance(theirs, _Guessing) else "a constant prediction"
-    if lead(ours, theirs) <= _ROUNDING * abs(bound):
+    training_rows = combined(dataset.train, dataset.validate) if model.refit else dataset.train
+    weighted = constant(training_rows, dataset.test, is_weighted=True)
+    unweighted = (constant(fitted, dataset.test) for fitted in (dataset.train, dataset.validate))
+    constants = [reference([dataset.test], scores) for scores in (*unweighted, weighted)]
+    best_constant = min(constants, key=lambda each: lead(candidate, each))
+    bound = best_constant.metric(metric) or 0.0
+    rival = "random guessing" if isinstance(best_constant, _Guessing) else "a constant prediction"
+    if lead(candidate, best_constant) <= _ROUNDING * abs(bound):
         return ConstantCheck(
             f"{metric} {score_text(value)} is no better than the {score_text(bound)} of {rival}"
         )
     if len(test) > 1 and answer.kind != "retrieval" and (test == test[0]).all():
         return ConstantCheck("it makes the same constant prediction for every test row")
     groups = groups_of(model, dataset.test.table)
-    if is_beyond_chance(ours, theirs, groups):
+    if is_beyond_chance(candidate, best_constant, groups):
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
-    earlier = groups_of(model, dataset.validate.table)
+    validation_groups = groups_of(model, dataset.validate.table)
     before_refit = constant(dataset.train, dataset.validate, is_weighted=True)
     if (unseen := validation()) is not None and is_beyond_chance(
         _predictions(answer, splits, np.concatenate([unseen, test])),
-        reference(splits, np.concatenate([before_refit, alike])),
-        np.concatenate([earlier + groups.max() + 1, groups]),
+        reference(splits, np.concatenate([before_refit, weighted])),
+        np.concatenate([validation_groups + groups.max() + 1, groups]),
     ):
         return ConstantCheck()
     return ConstantCheck(
@@ -110,7 +110,7 @@ def check_against_constant(
 def constant_scores(
     answer: Answer, metric: str, fitted: Floats, labels: Floats, weights: Floats | None = None
 ) -> Floats:
-    """The scores for rows with ``labels`` of the constant that is best for the ``fitted`` labels.
+    """Fits the best constant to the ``fitted`` labels, and predicts it for each of ``labels``.
 
     For retrieval, that is one list for all queries, with the most popular items first.
     """
@@ -129,11 +129,11 @@ def constant_scores(
     return np.full(answer.shape(len(labels)), value, np.float64)
 
 
-def _quantiles(values: Floats, shares: npt.ArrayLike, weights: Floats | None) -> Floats:
-    at = np.asarray(shares, np.float64)
+def _quantiles(values: Floats, fractions: npt.ArrayLike, weights: Floats | None) -> Floats:
+    points = np.asarray(fractions, np.float64)
     if weights is None:
-        return np.asarray(np.quantile(values, at, axis=0))
-    return np.asarray(np.quantile(values, at, axis=0, weights=weights, method="inverted_cdf"))
+        return np.asarray(np.quantile(values, points, axis=0))
+    return np.asarray(np.quantile(values, points, axis=0, weights=weights, method="inverted_cdf"))
 
 
 def _popularity_ranks(fitted: Floats, labels: Floats, weights: Floats | None) -> Floats:
@@ -144,7 +144,7 @@ def _popularity_ranks(fitted: Floats, labels: Floats, weights: Floats | None) ->
 
 
 def _predictions(answer: Answer, splits: Sequence[Split], scores: Floats) -> Predictions:
-    """The rows of several splits as one, in which the queries of each split stay separate."""
+    """Combines the predictions for several splits, keeping their query groups separate."""
     queries = [
         split.group * len(splits) + number
         for number, split in enumerate(splits)

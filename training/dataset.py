@@ -33,7 +33,7 @@ GROUP = "__group"
 WEIGHT = "__weight"
 MOST_CLASSES = 1_000
 PART_VALUES = 1 << 23
-"""The most values in a row group of a split's file: trainers may read one after the other."""
+"""The maximum number of values per row group, so that trainers can stream a split's file."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -52,7 +52,7 @@ class TrainingFrame:
 class Split:
     """The rows of one period: the table of outputs and segments, the matrix, and the label.
 
-    ``label`` has shape (rows,), or (rows, targets) for several numbers. Classes are their places in
+    ``label`` has shape (rows,), or (rows, targets) for several numbers. Classes are indexes into
     the answer's names, -1 for those that do not occur in training. Items are hashes of their names.
     ``group`` is None unless rows are ranked; rows with the same number belong together.
     """
@@ -65,11 +65,10 @@ class Split:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Dataset:
-    """Three splits over the same columns, and what the model answers for their rows.
+    """The training, validation and test splits, with their columns and the model's output type.
 
-    ``unlabelled`` counts the rows that were dropped because they have no label, ``outside`` those
-    that are in none of the periods. ``inputs`` are the columns as whole values, which models with
-    code of their own read.
+    ``unlabelled`` counts the rows dropped for having no label, and ``outside`` the rows outside all
+    periods. ``inputs`` are the unencoded columns, which custom models read.
     """
 
     plan: ServicePlan
@@ -87,7 +86,7 @@ class Dataset:
         return {"train": self.train, "validate": self.validate, "test": self.test}
 
     def frame(self, part: str) -> Any:
-        """The rows of a part as a data frame, as a class for ``custom_model`` gets them.
+        """Returns a split as a data frame, in the form that a ``custom_model`` class receives.
 
         Numbers and bools are floats; every missing value is NaN.
         """
@@ -96,15 +95,15 @@ class Dataset:
     def reading(
         self, columns: Sequence[MatrixColumn], matrix_of: Callable[[Split], Matrix]
     ) -> Dataset:
-        """The same with other columns, whose matrices ``matrix_of`` makes."""
+        """Returns a copy with different columns, using ``matrix_of`` to build each matrix."""
         parts = (replace(part, matrix=matrix_of(part)) for part in self.splits().values())
         train, validate, test = parts
         return replace(self, columns=tuple(columns), train=train, validate=validate, test=test)
 
     def read_by(self, package: Package) -> Dataset:
-        """The same with what a package reads, which need not be the dataset's own columns."""
-        columns, own = package.manifest.columns, map(column_data, self.columns)
-        if not package.has_own_code and [*map(column_data, columns)] == [*own]:
+        """Returns the dataset with a package's input columns, which may differ from its own."""
+        columns, current = package.manifest.columns, map(column_data, self.columns)
+        if not package.has_own_code and [*map(column_data, columns)] == [*current]:
             return self
         return self.reading(columns, lambda part: package.prepare_table(part.table))
 
@@ -115,17 +114,17 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     Raises BadInput for a missing column or an empty split.
     """
     table = read_frame(model, frame)
-    labelled = table.filter(pc.is_valid(table.column(LABEL)))
-    parts = split_rows(model, labelled)
-    columns = _columns(model, frame.plan, labelled, parts["train"])
+    labeled = table.filter(pc.is_valid(table.column(LABEL)))
+    parts = split_rows(model, labeled)
+    columns = _columns(model, frame.plan, labeled, parts["train"])
     answer = _answer(model, parts["train"])
     prepare = compile_table(frame.plan, columns)
     return Dataset(
         frame.plan,
         columns,
         **{name: _split(model, answer, part, prepare(part)) for name, part in parts.items()},
-        unlabelled=table.num_rows - labelled.num_rows,
-        outside=labelled.num_rows - sum(part.num_rows for part in parts.values()),
+        unlabelled=table.num_rows - labeled.num_rows,
+        outside=labeled.num_rows - sum(part.num_rows for part in parts.values()),
         answer=answer,
         inputs=whole_columns(frame.plan, columns, model.columns is not None),
     )
@@ -134,7 +133,7 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
 def _columns(
     model: CanvasModel, plan: ServicePlan, rows: pa.Table, train: pa.Table
 ) -> tuple[MatrixColumn, ...]:
-    """The columns that the model's framework reads, without those that the model leaves out."""
+    """Returns the input columns for the model's framework, minus the excluded columns."""
     declared = model.columns
     if declared is not None:
         declared = {name: e for name, e in declared.items() if name not in model.left_out}
@@ -143,16 +142,16 @@ def _columns(
         tokenizer = pretrained_file(settings["pretrained"], "tokenizer.json").read_text("utf-8")
         columns = token_columns(plan, declared, tokenizer, settings["max_tokens"])
     else:
-        most = MOST_KEYS if model.framework == "torch" else MOST_CATEGORIES
-        columns = matrix_columns(plan, declared, rows, train, most)
-    kept = tuple(column for column in columns if column.name not in model.left_out)
-    if not kept:
-        raise BadInput(f"{model.family} leaves out all of its columns", "Keep at least one.")
-    return kept
+        max_categories = MOST_KEYS if model.framework == "torch" else MOST_CATEGORIES
+        columns = matrix_columns(plan, declared, rows, train, max_categories)
+    included = tuple(column for column in columns if column.name not in model.left_out)
+    if not included:
+        raise BadInput(f"{model.family} excludes all of its columns", "Keep at least one.")
+    return included
 
 
 def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
-    """The labelled rows of each part by name, in their order. Raises BadInput if one is empty."""
+    """Splits labeled rows, preserving their order. Raises BadInput if a split is empty."""
     time, split = _times(model, rows), model.split
     parts = {k: rows_of(rows, model.spine.time, bound) for k, bound in split.bounds().items()}
     for name, part in parts.items():
@@ -160,20 +159,20 @@ def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
             continue
         if split.columns and not rows.num_rows:
             raise BadInput(
-                f"{model.family}: {model.spine.place} has no labelled rows",
+                f"{model.family}: {model.spine.place} has no labeled rows",
                 "Check that the table has rows, that the label has values, and the spine's where=.",
             )
         if split.columns:
             raise BadInput(
-                f"{model.family}: the random part for {name} has no rows",
+                f"{model.family}: the random {name} split has no rows",
                 f"Its columns {', '.join(split.columns)} have too few values.",
             )
-        raise BadInput(f"{model.family}: the {name} period has no labelled rows", _range_hint(time))
+        raise BadInput(f"{model.family}: the {name} period has no labeled rows", _range_hint(time))
     return parts
 
 
 def read_frame(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
-    """The rows of a frame. Raises BadInput if it lacks a column that the model needs."""
+    """Reads a training frame. Raises BadInput if a required column is missing."""
     needed = [
         model.spine.time,
         LABEL,
@@ -223,14 +222,14 @@ def _range_hint(time: Ints) -> str:
 
 
 def _answer(model: CanvasModel, train: pa.Table) -> Answer:
-    """What the model answers; the classes are those of the training rows."""
+    """Returns the model's output type, taking any classes from the training rows."""
     if model.answer_kind == "classes":
         classes = pc.unique(train.column(LABEL)).to_pylist()
         if not 2 <= len(classes) <= MOST_CLASSES:
             raise BadInput(
                 f"{model.family} has {len(classes):,} classes in the train period, "
                 f"not 2 to {MOST_CLASSES:,}",
-                "Choose another period or label; a number is learnt with answer='value'.",
+                "Choose another period or label. To predict a number, use answer='value'.",
             )
         return Answer("classes", tuple(sorted(classes, key=_as_people_sort)))
     if model.answer_kind == "quantiles":
@@ -240,7 +239,7 @@ def _answer(model: CanvasModel, train: pa.Table) -> Answer:
 
 
 def _as_people_sort(name: str) -> tuple[float, str]:
-    """Numbers by value, before any other text."""
+    """Returns a sort key that orders numbers by value, before all other strings."""
     try:
         return float(name), name
     except ValueError:
@@ -256,10 +255,10 @@ def _split(model: CanvasModel, answer: Answer, table: pa.Table, matrix: Matrix) 
 
 
 def label_values(answer: Answer, labels: pa.ChunkedArray) -> Floats:
-    """The labels of a frame as numbers; see Split."""
+    """Encodes labels as numbers, as described in ``Split``."""
     if answer.kind == "classes":
-        places = pc.index_in(labels.cast(pa.string()), pa.array(answer.names, pa.string()))
-        return np.asarray(places.fill_null(-1).to_numpy(), dtype=np.float64)
+        indexes = pc.index_in(labels.cast(pa.string()), pa.array(answer.names, pa.string()))
+        return np.asarray(indexes.fill_null(-1).to_numpy(), dtype=np.float64)
     if answer.kind == "retrieval":
         return _hashes(labels.combine_chunks())
     if answer.kind == "values":
@@ -270,7 +269,7 @@ def label_values(answer: Answer, labels: pa.ChunkedArray) -> Floats:
 
 
 def _hashes(names: pa.Array) -> Floats:
-    """A number for each name, of 48 bits so that it is exact as a float."""
+    """Hashes each name to 48 bits, which a float represents exactly."""
     codes = names.dictionary_encode()
     digests = [blake2b(name.encode(), digest_size=6) for name in codes.dictionary.to_pylist()]
     numbers = np.array([int.from_bytes(digest.digest()) for digest in digests], np.float64)
@@ -279,7 +278,7 @@ def _hashes(names: pa.Array) -> Floats:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rows:
-    """What a trainer learns from: matrix, label, group and weight of a split."""
+    """A trainer's input: a split's matrix, labels, groups and weights."""
 
     matrix: Matrix
     label: Floats
@@ -287,7 +286,7 @@ class Rows:
     weight: Floats | None = None
 
     def take(self, index: Ints | slice) -> Rows:
-        """Some of the rows, in the order of the index."""
+        """Returns the rows at the given indexes."""
         return Rows(
             np.asarray(self.matrix[index]),
             self.label[index],
@@ -297,21 +296,21 @@ class Rows:
 
 
 ReadParts = Callable[[Path, int, int], Iterator[Rows]]
-"""Reads one of several parts of a file of rows, a piece at a time, as ``read_parts`` does."""
+"""A function that reads one shard of a split file in batches, like ``read_parts``."""
 
 
 def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
     """Writes a split, with the weight of each row, to a Parquet file for a trainer."""
     columns = {
-        f"f{place}": pa.array(np.ascontiguousarray(column))
-        for place, column in enumerate(split.matrix.T)
+        f"f{index}": pa.array(np.ascontiguousarray(column))
+        for index, column in enumerate(split.matrix.T)
     }
     if split.group is not None:
         columns[GROUP] = pa.array(split.group)
     if weight is not None:
         columns[WEIGHT] = pa.array(weight)
-    several = split.label.ndim > 1
-    columns[LABEL] = pa.array(split.label.tolist() if several else split.label)
+    is_multi_target = split.label.ndim > 1
+    columns[LABEL] = pa.array(split.label.tolist() if is_multi_target else split.label)
     path.parent.mkdir(parents=True, exist_ok=True)
     rows = max(1, PART_VALUES // len(columns))
     pq.write_table(pa.table(columns), path, compression="lz4", row_group_size=rows)
@@ -319,28 +318,28 @@ def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
 
 
 def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Rows]:
-    """Reads one of several equal parts of a file of ``write_split``, a row group at a time.
+    """Reads one shard of a file written by ``write_split``, a row group at a time.
 
-    That is every ``shards``-th row; but rows that are ranked together stay together.
+    A shard is every ``shards``-th row, except that ranking groups stay together.
     """
-    first = 0
+    offset = 0
     with pq.ParquetFile(path) as file:
         for number in range(file.num_row_groups):
             table = file.read_row_group(number)
-            yield _share(table, (shard - first) % shards, shard, shards)
-            first += table.num_rows
+            yield _share(table, (shard - offset) % shards, shard, shards)
+            offset += table.num_rows
 
 
-def _share(table: pa.Table, first: int, shard: int, shards: int) -> Rows:
+def _share(table: pa.Table, offset: int, shard: int, shards: int) -> Rows:
     names = [name for name in table.column_names if name not in (LABEL, GROUP, WEIGHT)]
     matrix = np.column_stack([table.column(name).to_numpy() for name in names])
     label, group = table.column(LABEL), None
-    chosen = np.arange(len(matrix))[first::shards]
+    chosen = np.arange(len(matrix))[offset::shards]
     if GROUP in table.column_names:
         group = table.column(GROUP).to_numpy()
         chosen = np.flatnonzero(group % shards == shard)
-    several = pa.types.is_list(label.type)
-    labels = np.array(label.to_pylist()) if several else label.to_numpy()
+    is_multi_target = pa.types.is_list(label.type)
+    labels = np.array(label.to_pylist()) if is_multi_target else label.to_numpy()
     return Rows(
         np.ascontiguousarray(matrix[chosen], dtype=np.float32),
         np.asarray(labels[chosen], dtype=np.float64),
@@ -350,27 +349,27 @@ def _share(table: pa.Table, first: int, shard: int, shards: int) -> Rows:
 
 
 def joined(parts: Iterable[Rows]) -> Rows:
-    """All rows of some parts, in memory."""
+    """Concatenates batches of rows in memory."""
     first, *others = parts
     if not others:
         return first
-    every = [first, *others]
-    groups = [part.group for part in every if part.group is not None]
-    weights = [part.weight for part in every if part.weight is not None]
+    batches = [first, *others]
+    groups = [part.group for part in batches if part.group is not None]
+    weights = [part.weight for part in batches if part.weight is not None]
     return Rows(
-        np.concatenate([part.matrix for part in every]),
-        np.concatenate([part.label for part in every]),
+        np.concatenate([part.matrix for part in batches]),
+        np.concatenate([part.label for part in batches]),
         np.concatenate(groups) if groups else None,
         np.concatenate(weights) if weights else None,
     )
 
 
 def read_rows(path: Path, shard: int = 0, shards: int = 1) -> Rows:
-    """The rows of ``read_parts`` as a whole."""
+    """Reads one shard of a split file into memory."""
     return joined(read_parts(path, shard, shards))
 
 
 def read_split(path: Path, shard: int = 0, shards: int = 1) -> tuple[Matrix, Floats]:
-    """The matrix and label of ``read_rows``."""
+    """Reads the matrix and labels from one shard of a split file."""
     rows = read_rows(path, shard, shards)
     return rows.matrix, rows.label

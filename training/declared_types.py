@@ -28,15 +28,15 @@ _CONVERSIONS = {"bool": "eq(1)", "int": 'astype("Int64")'}
 
 
 def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
-    """Names the columns whose declared types would change the answers of a package's code."""
+    """Warns about columns that would change the predictions if passed as their declared type."""
     file, columns = package.path / FILES["python"], package.manifest.columns
-    about, schema = read_about(file), output_types(package.plan)
+    metadata, schema = read_about(file), output_types(package.plan)
     dtypes = [infer(column.expr, schema) for column in columns]
     indexes = [index for index, dtype in enumerate(dtypes) if dtype in _CONVERSIONS]
     # An estimator gets the types that it was fitted on.
-    if not indexes or about["class"] in ("estimator:Estimator", "tondo_estimator:Estimator"):
+    if not indexes or metadata["class"] in ("estimator:Estimator", "tondo_estimator:Estimator"):
         return
-    kinds = about["columns"] | {columns[index].name: DECLARED for index in indexes}
+    kinds = metadata["columns"] | {columns[index].name: DECLARED for index in indexes}
     sensitive: list[int] = []
     with TemporaryDirectory() as folder, suppress(CodeFailed, ProcessEnded):
         copy = Path(folder, file.name)
@@ -46,9 +46,9 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
     for dtype, conversion in _CONVERSIONS.items():
         if names := [columns[index].name for index in sensitive if dtypes[index] == dtype]:
             yield (
-                f"predict gets {listed(names)} as float64, and would answer differently for "
+                f"predict gets {listed(names)} as float64, and would predict differently for "
                 f"{dtype}. Convert each to the type that the code expects, as in "
-                f'rows["{names[0]}"].{conversion}, or with astype(float) to keep its answers.'
+                f'rows["{names[0]}"].{conversion}, or with astype(float) to keep this behavior.'
             )
 
 

@@ -1,6 +1,6 @@
-"""Writes a package's baseline as releases did before baselines had limits.
+"""Writes a package's baseline in the legacy format, from before baselines had limits.
 
-The baseline is part of a package's digest, so their versions can only be rebuilt with it.
+The baseline is part of the package digest, so rebuilding an old version requires this format.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from tondo.training.package.package import BASELINE
 def with_earlier_baseline(package: Package, dataset: Dataset) -> Package:
     """Replaces the baselines in the folder of a new package, and loads it again."""
     parts = [_loaded(package.path / part) for part in package.parts]
-    for each in (package, *parts):
-        (each.path / BASELINE).write_bytes(orjson.dumps(_baseline(each, dataset)))
+    for member in (package, *parts):
+        (member.path / BASELINE).write_bytes(orjson.dumps(_baseline(member, dataset)))
     return _loaded(package.path)
 
 
@@ -37,8 +37,8 @@ def _baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
     for name in current.features:
         values = input_values(dataset.train.table, name, texts.get(name))
         features[name] = _bins(values, is_text=name in texts)
-    rows, counted = dataset.read_by(package).validate, next(iter(current.scores.values()))
-    has_all = sum(counted.counts) + counted.missing == len(rows.label)
+    rows, histogram = dataset.read_by(package).validate, next(iter(current.scores.values()))
+    has_all = sum(histogram.counts) + histogram.missing == len(rows.label)
     matrix = rows.matrix if has_all else rows.matrix[rows.label >= 0]  # of known classes
     series = package.manifest.answer.series(package.open_runtime().predict(matrix))
     scores = {name: _bins(values, is_text=False) for name, values in series.items()}
@@ -48,8 +48,8 @@ def _baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
 def _bins(values: Floats, *, is_text: bool) -> dict[str, Any]:
     present, edges = values[~np.isnan(values)].astype(np.float64), np.empty(0)
     if present.size and is_text:
-        shares = np.bincount(present.astype(np.int64)) / present.size
-        edges = np.arange(min((shares >= 0.01).sum(), len(shares) - 1), dtype=np.float64)
+        fractions = np.bincount(present.astype(np.int64)) / present.size
+        edges = np.arange(min((fractions >= 0.01).sum(), len(fractions) - 1), dtype=np.float64)
     elif present.size:
         deciles = np.unique(np.quantile(present, np.arange(1, 10) / 10, method="inverted_cdf"))
         edges = deciles[deciles < present.max()]

@@ -1,4 +1,4 @@
-"""Models from elsewhere may have learned from any rows, unless their importer says until when."""
+"""Checks whether an imported model may have been trained on the test rows."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from tondo.training.dataset import Dataset
 from tondo.training.gallery import ModelVersion
 
 IMPORTED, UNTIL = "imported", "learned_until"
-"""Parameters of a version: the name of its file, and the time of the newest row it learned from."""
+"""The lineage parameters for an imported version's file name and training cutoff."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def latest_row(parameters: Mapping[str, Any], otherwise: datetime) -> datetime | None:
-    """Until when a model may have learned from rows that were tests here; None if never."""
+    """Returns a model's training cutoff (default: ``otherwise``), or None if not imported."""
     if IMPORTED not in parameters:
         return None
     return datetime.fromisoformat(parameters[UNTIL]) if UNTIL in parameters else otherwise
 
 
 def latest_row_of(version: ModelVersion) -> datetime | None:
-    """The same for a version, which cannot know what happened after its import."""
+    """Returns an imported version's training cutoff, which defaults to its import time."""
     imported = _EPOCH + timedelta(microseconds=version.created_at)
     return latest_row(version.lineage.parameters, imported)
 
 
 def may_know(latest: datetime | None, dataset: Dataset, time: str) -> bool:
-    """Whether a model may have learned from some test rows, whose times are in a column."""
+    """Returns whether any test row may be at or before the training cutoff ``latest``."""
     if latest is None:
         return False
     rows = dataset.test.table
@@ -40,7 +40,7 @@ def may_know(latest: datetime | None, dataset: Dataset, time: str) -> bool:
 
 
 def why_tested_on_learned(parameters: Mapping[str, Any], dataset: Dataset, time: str) -> str:
-    """Why the test rows are not new to a model by its importer's own account; "" otherwise."""
+    """Describes how the test rows overlap an imported model's training period; "" if they don't."""
     rows = dataset.test.table
     if IMPORTED not in parameters or UNTIL not in parameters or time not in rows.column_names:
         return ""
@@ -49,7 +49,8 @@ def why_tested_on_learned(parameters: Mapping[str, Any], dataset: Dataset, time:
     if not earlier:
         return ""
     return (
-        f"{parameters[IMPORTED]} may have learned from the test rows: {earlier:,} of {len(rows):,} "
+        f"{parameters[IMPORTED]} may have been trained on the test rows: "
+        f"{earlier:,} of {len(rows):,} "
         f"are not later than its newest training row, {parameters[UNTIL]}; give the model a "
-        "TimeSplit whose test period begins after that, and import it again"
+        "TimeSplit whose test period starts after that, and import it again"
     )

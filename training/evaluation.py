@@ -1,4 +1,4 @@
-"""Evaluates a model: metrics by split, segment and part of the answer, and curves."""
+"""Evaluates a model: computes curves, and metrics by split, segment and output."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Curves:
 class Evaluation:
     """Metrics of every split and segment, and the curves of the test split.
 
-    ``curves`` is None unless the model answers a probability.
+    ``curves`` is None unless the model predicts a probability.
     """
 
     metrics: tuple[Metric, ...]
@@ -44,7 +44,7 @@ class Evaluation:
     curves: Curves | None
 
     def value(self, name: str, split: str = "test", segment: str = "") -> float | None:
-        """One metric, or None if it was not measured or is undefined."""
+        """Returns a metric's value, or None if it was not measured or is undefined."""
         key = (name, split, segment)
         return next((m.value for m in self.metrics if (m.name, m.split, m.segment) == key), None)
 
@@ -62,7 +62,7 @@ def evaluate(
 ) -> Evaluation:
     """Scores every split with the runtime that will serve the model, and computes the metrics.
 
-    The test split is also evaluated for each class, target or quantile of the answer, and for each
+    The test split is also evaluated for each class, target or quantile of the output, and for each
     value of the ``segments`` columns that has at least 50 rows. Raises DamagedData if a score
     should be a probability but is not.
     """
@@ -80,8 +80,8 @@ def evaluate(
         *(
             metric
             for column in segments
-            for value, places in segment_rows(dataset.test.table, column)
-            for metric in _metrics(test.take(places), answer, "test", f"{column}={value}")
+            for value, indexes in segment_rows(dataset.test.table, column)
+            for metric in _metrics(test.take(indexes), answer, "test", f"{column}={value}")
         ),
     ]
     rows = {k: len(split.label) for k, split in splits.items()}
@@ -90,7 +90,7 @@ def evaluate(
 
 
 def outcomes(split: Split, score: Floats) -> Outcomes:
-    """The rows of a split with their scores."""
+    """Pairs a split's labels with their scores."""
     return Outcomes(split.label, score, split.group)
 
 
@@ -100,7 +100,7 @@ def _metrics(rows: Outcomes, answer: Answer, split: str, segment: str = "") -> I
 
 
 def segment_rows(table: pa.Table, column: str) -> list[tuple[str, np.ndarray[Any, Any]]]:
-    """The values of a column that have enough rows to be evaluated, with the places of these."""
+    """Returns each column value that has enough rows to evaluate, with its row indexes."""
     values = table.column(column).to_pylist()
     keys = np.array(["null" if v is None else str(v) for v in values])
     groups = [(str(key), np.flatnonzero(keys == key)) for key in np.unique(keys)]
@@ -109,6 +109,6 @@ def segment_rows(table: pa.Table, column: str) -> list[tuple[str, np.ndarray[Any
 
 def _curves(name: str, label: Floats, score: Floats) -> Curves:
     false, true = scores.roc(label, score)
-    kept = np.unique(np.linspace(0, len(false) - 1, _CURVE_POINTS).astype(int))
+    indexes = np.unique(np.linspace(0, len(false) - 1, _CURVE_POINTS).astype(int))
     bins = scores.calibration(label, score)
-    return Curves(name, tuple(false[kept].tolist()), tuple(true[kept].tolist()), bins)
+    return Curves(name, tuple(false[indexes].tolist()), tuple(true[indexes].tolist()), bins)

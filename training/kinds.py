@@ -1,4 +1,4 @@
-"""The kinds of answers that a model can learn, with what each is trained and judged by."""
+"""The output types that a model can have, with their objectives and metrics."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """``metrics`` are those a model can be judged by, the default first.
+    """The training objective and the metrics for one output type.
 
-    ``loss`` is what early stopping watches, or "" for the model's own metric. A ranking metric such
-    as AUC can be perfect long before the probabilities are, and so can recall. ``objective`` is
-    XGBoost's name for what is learnt.
+    ``objective`` is XGBoost's name for it. ``metrics`` are the supported metrics, the default
+    first. ``loss`` is the metric for early stopping, or "" to use the primary metric. It is
+    separate because AUC and recall can be perfect long before training has converged.
     """
 
     objective: str
@@ -41,6 +41,6 @@ _BY_OBJECTIVE = {
 
 
 def kind_of(objective: str) -> str:
-    """What an objective of XGBoost or LightGBM learns; a number unless its name says more."""
+    """Returns the output type of an XGBoost or LightGBM objective; ``value`` by default."""
     starts = (kind for start, kind in _BY_OBJECTIVE.items() if objective.startswith(start))
     return next(starts, "value")

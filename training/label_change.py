@@ -1,4 +1,4 @@
-"""Finds out whether two versions learned different labels, which makes them incomparable."""
+"""Detects when two versions were trained on different labels and cannot be compared."""
 
 from __future__ import annotations
 
@@ -19,23 +19,23 @@ from tondo.training.spine import LABEL
 
 _FEWEST_ROWS = 30
 _ROUNDING, _RESTATED = 1e-6, 0.1
-"""Relative differences of a number: from rounding, and from a correction of the same quantity."""
+"""Relative tolerances for rounding errors and for routine corrections to a label."""
 
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """A version's label as text, and the id of its training set; "" for what is not recorded."""
+    """A version's label definition and training set ID; each is "" if not recorded."""
 
     definition: str
     training_set: str
 
 
 def label_change(old: Label, new: Label, training_sets: Path) -> str:
-    """How the label has changed; "" if it has not, as far as can be told.
+    """Describes how the label has changed, or returns "" if no change is detected.
 
-    The rows that both training sets have are the best evidence. Another definition is the same
-    label if it gives them the same values, as a renamed column does. The same definition is another
-    label if most values have changed, as after a change of unit; a few are ordinary corrections.
+    The rows shared by both training sets are the best evidence. A new definition that produces the
+    same values, such as a renamed column, is not a change. An unchanged definition is a change if
+    most values differ, as with a new unit; a few differences are ordinary corrections.
     """
     is_redefined = bool(old.definition and new.definition and old.definition != new.definition)
     shared = _shared_labels(old, new, training_sets, needs_time=not is_redefined)
@@ -45,14 +45,14 @@ def label_change(old: Label, new: Label, training_sets: Path) -> str:
         return f"the label has changed from {old.definition} to {new.definition}"
     if shared and (changed := _differs(*shared, _RESTATED)).mean() > 0.5:
         rows = f"{changed.sum():,} of the {len(changed):,} rows that both versions have"
-        return f"the label has changed: it has another value in {rows}"
+        return f"the label has changed: it has a different value in {rows}"
     return ""
 
 
 def _shared_labels(
     old: Label, new: Label, training_sets: Path, *, needs_time: bool
 ) -> tuple[pa.Array, pa.Array] | None:
-    """The old and the new labels of the rows that each set has once; None if these are too few."""
+    """Returns the old and new labels of the unique rows in both sets; None if too few."""
     if not old.training_set or not new.training_set:
         return None
     try:
@@ -85,7 +85,7 @@ def _unique_rows(spine: pa.Table, columns: list[str], name: str) -> pa.Table:
 
 
 def _differs(old: pa.Array, new: pa.Array, tolerance: float) -> npt.NDArray[np.bool_]:
-    """Which rows have another class, or a number that differs by more than a share."""
+    """Returns a mask of the rows whose class differs, or whose number is outside the tolerance."""
     if old.type != new.type:
         return np.ones(len(old), np.bool_)
     if pa.types.is_string(old.type):

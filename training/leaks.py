@@ -1,4 +1,4 @@
-"""Finds columns that know the outcome, which models would not have when they are asked."""
+"""Detects label leakage: columns that reveal an outcome that is unknown at prediction time."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import numpy as np
 from tondo.training.package.arrays import Floats, Matrix
 
 TOO_GOOD = 0.95
-"""The share of the outcome above which a single column is suspicious."""
+"""The fraction of explained variance above which a single column is suspicious."""
 _GROWS = 0.3
 _BINS = 32
 _ROWS_IN_BIN = 20
@@ -21,11 +21,11 @@ def leak(
     is_id: bool = False,
     limit: float = TOO_GOOD,
 ) -> str:
-    """Why a column may know the outcome; "" if nothing suggests it.
+    """Describes why a column may leak the label, or returns "" if it does not appear to.
 
-    ``outcome`` has a column for each class or number, ``values`` are NaN where they are missing.
-    ``is_id`` says that every row has a value of its own, which should not tell anything. ``limit``
-    is the share of the outcome above which a column is suspicious.
+    ``outcome`` has one column per class or target, and missing ``values`` are NaN. ``is_id`` marks
+    a column that is unique per row, and so should not be predictive. ``limit`` is the fraction of
+    explained variance above which the column is suspicious.
     """
     missing = np.isnan(values)
     by_missing = explained(missing.astype(np.float64), outcome) if missing.any() else 0.0
@@ -40,18 +40,18 @@ def leak(
 
 
 def explained(values: Matrix | Floats, outcome: Floats) -> float:
-    """The share of the outcome's variance between groups of rows with about the same value."""
+    """Returns the fraction of the outcome's variance that the binned values explain."""
     bins = max(2, min(_BINS, len(values) // _ROWS_IN_BIN))
-    known = values[~np.isnan(values)]
-    edges = np.quantile(known, np.arange(1, bins) / bins) if known.size else known
-    repeated = edges[1:][edges[1:] == edges[:-1]]  # a value of many rows is a group of its own
+    present = values[~np.isnan(values)]
+    edges = np.quantile(present, np.arange(1, bins) / bins) if present.size else present
+    repeated = edges[1:][edges[1:] == edges[:-1]]  # a frequent value gets its own bin
     edges = np.unique([*edges, *np.nextafter(repeated, -np.inf)])
-    place = np.where(np.isnan(values), len(edges) + 1, np.searchsorted(edges, values, side="left"))
-    count = np.bincount(place)
+    bucket = np.where(np.isnan(values), len(edges) + 1, np.searchsorted(edges, values, side="left"))
+    count = np.bincount(bucket)
     total = ((outcome - outcome.mean(axis=0)) ** 2).sum()
     if not total:
         return 0.0
-    sums = np.stack([np.bincount(place, part) for part in outcome.T], axis=1)[count > 0]
+    sums = np.stack([np.bincount(bucket, part) for part in outcome.T], axis=1)[count > 0]
     means = sums / count[count > 0, None]
     between = (count[count > 0, None] * (means - outcome.mean(axis=0)) ** 2).sum()
     return float(between / total)

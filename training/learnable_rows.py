@@ -1,4 +1,4 @@
-"""Checks the rows to learn from before features are joined, and ends rolling splits with them."""
+"""Validates training rows before the feature join, and resolves rolling splits."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tondo.training.splits import RollingSplit
 
 
 def with_fixed_split(model: CanvasModel, lake: Lake) -> CanvasModel:
-    """The model with the periods that its rolling split has at the newest row of its table."""
+    """Returns the model with its rolling split pinned to the newest labeled row."""
     if not isinstance(model.split, RollingSplit) or model.split.until is not None:
         return model
     rows = spine_table(model, lake)
@@ -34,19 +34,19 @@ def with_fixed_split(model: CanvasModel, lake: Lake) -> CanvasModel:
 
 
 def check_left_out(model: CanvasModel, plan: ServicePlan) -> None:
-    """Raises BadInput if the model leaves out a column that it does not have."""
+    """Raises BadInput if ``without`` names an unknown column."""
     columns = set(output_types(plan) if model.columns is None else model.columns)
     for name in sorted(model.left_out - columns):
         raise BadInput(
-            f"{model.family} has no column {name!r} to leave out",
+            f"{model.family} has no column {name!r} to exclude",
             did_you_mean(name, columns, "columns"),
         )
 
 
 def check_rows(model: CanvasModel, spine: pa.Table) -> None:
-    """Raises BadInput if the rows cannot train the model, or cannot measure it.
+    """Raises BadInput if the rows are unsuitable for training or evaluating the model.
 
-    That is an empty part, an infinite label, or a single label where the part needs different ones.
+    Checks for empty splits, infinite labels, and splits with only one label value.
     """
     parts = split_rows(model, spine)
     for name, part in parts.items():
@@ -57,7 +57,7 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
         if infinite:
             raise BadInput(
                 f"{model.family}: {infinite:,} labels of the {name} rows are infinite",
-                "Leave those rows out: where=… in the spine.",
+                "Filter out those rows with where=… in the spine.",
             )
     if "imported" not in model.parameters:
         _check_varied(model, "training", parts["train"], "There is nothing to learn from them.")
@@ -66,12 +66,12 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
 
 
 def rows_of_split(model: CanvasModel, rows: pa.Table) -> pa.Table:
-    """The rows of all parts. Others teach nothing, but would make the same inputs look new."""
+    """Returns only the rows in a split; unused rows would make unchanged inputs look new."""
     return pa.concat_tables(split_rows(model, rows).values())
 
 
 def overlap(model: CanvasModel, dataset: Dataset) -> str:
-    """A warning if a split by time has lost its order, as a ``prepare`` step can cause; else ""."""
+    """Returns a warning if time splits overlap, as after a custom ``prepare`` step; else ""."""
     time, parts = model.spine.time, dataset.splits()
     if model.split.columns or any(time not in part.table.column_names for part in parts.values()):
         return ""
@@ -85,12 +85,12 @@ def overlap(model: CanvasModel, dataset: Dataset) -> str:
     return ""
 
 
-def _check_varied(model: CanvasModel, name: str, part: pa.Table, why: str) -> None:
+def _check_varied(model: CanvasModel, name: str, part: pa.Table, reason: str) -> None:
     label = part.column(LABEL)
     if not pa.types.is_list(label.type) and pc.count_distinct(label).as_py() == 1:
         value = label[0].as_py()
-        shown = f"{value:g}" if isinstance(value, float) else repr(value)
+        formatted = f"{value:g}" if isinstance(value, float) else repr(value)
         raise BadInput(
-            f"{model.family}: all {len(label):,} {name} rows have the label {shown}",
-            f"{why} Check the label, and the periods of the split.",
+            f"{model.family}: all {len(label):,} {name} rows have the label {formatted}",
+            f"{reason} Check the label, and the periods of the split.",
         )

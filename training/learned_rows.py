@@ -1,6 +1,6 @@
-"""Finds the test rows that a champion has learned from, on which it cannot be compared.
+"""Finds the test rows that a champion was trained on, which comparisons must exclude.
 
-Validation rows count as learned, because early stopping and tuning fit a model to them.
+Validation rows count as training rows, because early stopping and tuning fit a model to them.
 """
 
 from __future__ import annotations
@@ -30,16 +30,17 @@ from tondo.training.spine import LABEL
 
 Mask = npt.NDArray[np.bool_]
 LEARNED_UNTIL: Final = "learned_until"
-"""A version's inputs have this time (UTC µs) if its own ``prepare`` step moved its periods."""
+"""The key for the training cutoff (UTC µs), recorded if a custom ``prepare`` step moved it."""
 _TIME = pa.timestamp("us", tz="UTC")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class LearnedRows:
-    """What is known about the rows that a version has learned from.
+    """The available information about the rows that a version was trained on.
 
-    They are before ``until`` (UTC µs), and in the train and validate parts of ``training_set``.
-    With neither, any row may be one of them. ``is_imported`` if it was trained outside of Tondo.
+    The rows are earlier than ``until`` (UTC µs), and in the train and validate splits of
+    ``training_set``. If both are None, any row may have been used. ``is_imported`` is true if the
+    version was trained outside Tondo.
     """
 
     until: int | None = None
@@ -47,14 +48,14 @@ class LearnedRows:
     is_imported: bool = False
 
     def among(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
-        """Which of a model's rows were learned, and whether that is known rather than feared."""
+        """Returns a mask of the rows used in training, and whether the mask is certain."""
         recorded, time = self.training_set, model.spine.time
         if recorded is not None:
             time = recorded.time_column
-        # When rows were loaded says nothing about the periods of a split by time.
+        # Arrival times cannot be compared with the periods of a time split.
         has_time = time in rows.column_names and (time != ARRIVED or self.is_imported)
         if self.until is not None and has_time:
-            # Rows before its first one count too: it has learned from what followed them.
+            # Rows before the training period count too, since the model has seen their future.
             return _times(rows, time) < self.until, not self.is_imported
         if recorded is not None and (shared := _in_training_set(recorded, model, rows)) is not None:
             return shared
@@ -62,7 +63,7 @@ class LearnedRows:
 
 
 def learned_rows(version: ModelVersion, training_sets: Path) -> LearnedRows:
-    """What a version's record and its training set, in the folder of all, say about its rows."""
+    """Determines a version's training rows from its lineage and stored training set."""
     if (latest := latest_row_of(version)) is not None:
         return LearnedRows(micros(latest) + 1, is_imported=True)
     until = version.inputs.get(LEARNED_UNTIL, version.lineage.parameters.get("validate_until"))
@@ -87,9 +88,9 @@ def moved_end(model: CanvasModel, dataset: Dataset) -> ModelInputs:
 def _in_training_set(
     recorded: TrainingSet, model: CanvasModel, rows: pa.Table
 ) -> tuple[Mask, bool] | None:
-    """Which rows a set has for training or validation, and whether that is certain.
+    """Returns a mask of the rows used for training or validation, and whether it is certain.
 
-    None if they cannot be recognized.
+    Returns None if the rows cannot be matched to the training set.
     """
     try:
         spine = pq.read_table(recorded.spine)
@@ -100,32 +101,34 @@ def _in_training_set(
     if not shared:
         return None
     is_used = np.logical_or(*(is_in_split(spine, time, split) for split in splits))
-    learned = spine.filter(is_used)
-    by = splits[0].columns if isinstance(splits[0], EntitySplit) else ()
-    if by and set(by) <= set(shared):
+    seen_rows = spine.filter(is_used)
+    split_columns = splits[0].columns if isinstance(splits[0], EntitySplit) else ()
+    if split_columns and set(split_columns) <= set(shared):
         # Other columns may have been corrected since, which does not make a row new.
-        is_learned = _is_among(rows, learned, [name for name in shared if name in (*by, time)])
+        is_seen = _is_among(
+            rows, seen_rows, [name for name in shared if name in (*split_columns, time)]
+        )
         is_certain = True
     else:
         # Without the columns of its split, rows that it was only tested on may look the same.
-        is_learned = _is_among(rows, learned, shared)
-        is_certain = not (is_learned & _is_among(rows, spine.filter(~is_used), shared)).any()
+        is_seen = _is_among(rows, seen_rows, shared)
+        is_certain = not (is_seen & _is_among(rows, spine.filter(~is_used), shared)).any()
     # A split by entity tests on unseen entities, so they must be new to the champion as well.
     entity = model.split.columns
-    if by and entity and set(entity) <= set(rows.column_names):
-        is_learned = _is_among(rows, rows.filter(is_learned), entity)
+    if split_columns and entity and set(entity) <= set(rows.column_names):
+        is_seen = _is_among(rows, rows.filter(is_seen), entity)
         if set(entity) <= set(shared):
-            return is_learned | _is_among(rows, learned, entity), True
-    return is_learned, is_certain
+            return is_seen | _is_among(rows, seen_rows, entity), True
+    return is_seen, is_certain
 
 
 def _is_among(rows: pa.Table, others: pa.Table, columns: Sequence[str]) -> Mask:
-    """Which rows have the same values in these columns as one of the others."""
+    """Returns a mask of the rows that match any row of ``others`` on the given columns."""
     return np.asarray(pc.is_in(identities(rows, columns), identities(others, columns)), np.bool_)
 
 
 def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
-    """The columns by which the rows of a spine can be recognized among others."""
+    """Returns the columns that can be used to match a spine's rows to ``rows``."""
     return [
         field.name
         for field in spine.schema
@@ -136,7 +139,7 @@ def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
 
 
 def identities(rows: pa.Table, columns: Sequence[str]) -> Any:
-    """A text for each row, equal for rows with the same values in these columns."""
+    """Returns a string key for each row, built from the given columns."""
     texts = []
     for column in rows.select(columns).columns:
         is_time = pa.types.is_timestamp(column.type)

@@ -1,4 +1,4 @@
-"""The metrics of each kind of answer, and which of them a model can be judged by."""
+"""The evaluation metrics for each model output type."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ RISING = frozenset(
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Outcomes:
-    """Rows with what happened and what the model said.
+    """The labels and predictions for a set of rows.
 
-    ``label`` has shape (rows,), or (rows, targets) for several numbers. Classes are their places
-    in the answer's names, or -1 for a class that the model does not know. ``group`` says which rows
-    were ranked together. For retrieval, ``score`` is the place of the row's item among all items.
+    ``label`` has shape (rows,), or (rows, targets) for multiple targets. Classes are indexes into
+    the output's names, or -1 if the model has not seen them. ``group`` identifies the rows that
+    were ranked together. For retrieval, ``score`` is the rank of the row's item among all items.
     """
 
     label: Floats
@@ -34,11 +34,11 @@ class Outcomes:
 
     @property
     def parts(self) -> Floats:
-        """The scores with shape (rows, parts), also if there is one part."""
+        """The scores with shape (rows, parts), even if there is only one part."""
         return self.score.reshape(len(self.label), -1)
 
     def take(self, rows: npt.NDArray[Any]) -> Outcomes:
-        """Some of the rows, by place or by mask."""
+        """Returns the rows selected by an index array or a mask."""
         return Outcomes(
             self.label[rows], self.score[rows], None if self.group is None else self.group[rows]
         )
@@ -85,13 +85,13 @@ MEASURES: Mapping[str, Mapping[str, Measure]] = {
     },
     "embedding": {},
 }
-"""The metrics by kind of answer, then by name."""
+"""The metric functions by output type, then by name."""
 
 
 def measure(rows: Outcomes, answer: Answer) -> dict[str, float | None]:
-    """Every metric of these rows, by name. None is one that they do not determine.
+    """Computes all metrics for these rows, by name. An undefined metric is None.
 
-    All are NaN if a prediction is not a finite number, also those that only look at ranks.
+    If any prediction is not finite, all metrics are NaN, even those based only on ranks.
     """
     if answer.kind != "retrieval" and not np.isfinite(rows.score).all():
         return dict.fromkeys(MEASURES[answer.kind], float("nan"))
@@ -100,20 +100,20 @@ def measure(rows: Outcomes, answer: Answer) -> dict[str, float | None]:
 
 def measure_parts(rows: Outcomes, answer: Answer) -> Iterator[tuple[str, str, float | None]]:
     """The metrics of each class, target or quantile, as name, part and value."""
-    for place, name in enumerate(answer.names):
+    for index, name in enumerate(answer.names):
         if answer.kind == "classes":
-            values = scores.precision_and_recall(rows.label, rows.score, place)
+            values = scores.precision_and_recall(rows.label, rows.score, index)
             yield from zip(("precision", "recall"), [f"class={name}"] * 2, values, strict=True)
         elif answer.kind == "quantiles":
-            covered = float(np.mean(rows.label <= rows.parts[:, place]))
+            covered = float(np.mean(rows.label <= rows.parts[:, index]))
             yield "coverage", f"quantile={name}", covered
         else:
             for metric in _NUMBERS:
-                label = rows.label.reshape(len(rows.label), -1)[:, place]
-                part = Outcomes(label, rows.parts[:, place])
+                label = rows.label.reshape(len(rows.label), -1)[:, index]
+                part = Outcomes(label, rows.parts[:, index])
                 yield metric, f"target={name}", _NUMBERS[metric](part, answer)
 
 
 def levels(answer: Answer) -> Floats:
-    """The levels of an answer of quantiles."""
+    """Returns the levels of a quantile output."""
     return np.array([float(name) for name in answer.names])

@@ -1,4 +1,4 @@
-"""Warns about a model that answers NaN or infinity, or fails for a missing value."""
+"""Warns about a model that predicts NaN or infinity, or fails for a missing value."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 def missing_answer_remarks(
     dataset: Dataset, runtime: Runtime, *, tries_gaps: bool = True
 ) -> Iterator[str]:
-    """Remarks on the rows without a finite answer, or else on the gaps that would cause one."""
+    """Warns about non-finite predictions, or about missing inputs that would cause them."""
     counts = [
         f"{count:,} of the {len(split.matrix):,} {name} rows"
         for name, split in dataset.splits().items()
         if (count := len(_unanswered(runtime.predict(split.matrix))))
     ]
     if counts:
-        yield f"It answers NaN or infinity for {listed(counts)}. Such requests get no prediction."
+        yield f"It predicts NaN or infinity for {listed(counts)}. Such requests get no prediction."
     if counts or not tries_gaps:
         return
     gaps = np.repeat(dataset.test.matrix[:1], len(dataset.columns), axis=0)
@@ -35,7 +35,7 @@ def missing_answer_remarks(
         # A column that ends with fill_null is never missing.
         if names := [c.name for c in columns if getattr(c.expr, "op", "") != "fill_null"]:
             yield (
-                f"It answers NaN or infinity if a value is missing in {listed(names)}. Such "
+                f"It predicts NaN or infinity if a value is missing in {listed(names)}. Such "
                 "requests get no prediction."
             )
 

@@ -1,4 +1,4 @@
-"""Notices when a version leaves out rows that the champion had, as with a new ``where``."""
+"""Detects when a version omits rows that the champion had, as with a new ``where`` filter."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from tondo.features.offline.training_set import load_training_set
 from tondo.training.learned_rows import identities, identity_columns
 
 _NOTABLE = 0.005
-"""A smaller share of missing rows is put down to corrections and erasures."""
+"""A smaller fraction of missing rows is attributed to corrections and deletions."""
 
 
 def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[str]:
-    """A remark if the candidate has fewer rows from the period that both training sets cover."""
+    """Warns if the candidate is missing rows from the period that both training sets cover."""
     try:
         sets = [load_training_set(folder) for folder in (champion_set, candidate_set)]
         before, after = (pq.read_table(each.spine) for each in sets)
@@ -28,7 +28,7 @@ def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[st
     if time in columns:
         before, after = _within(before, after, time), _within(after, before, time)
     missing = before.num_rows - after.num_rows
-    if columns:  # new rows may make up for the number
+    if columns:  # new rows may hide the drop in the row count
         is_kept = pc.is_in(identities(before, columns), identities(after, columns))
         missing = max(missing, before.num_rows - (pc.sum(is_kept).as_py() or 0))
     if missing > _NOTABLE * before.num_rows:

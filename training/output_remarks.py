@@ -1,4 +1,4 @@
-"""Says where Tondo sorts or labels the numbers of a model that it did not train itself."""
+"""Warns when Tondo sorts or names the outputs of a model that it did not train."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ def crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator
     scores = runtime.unordered.predict(rows)
     if count := int((answer.in_order(scores) < scores).any(axis=1).sum()):
         yield (
-            f"Its quantiles cross or come in another order in {count:,} of the {len(rows):,} test "
+            f"Its quantiles cross or are out of order in {count:,} of the {len(rows):,} test "
             "rows. Tondo sorts them, so that a higher level never has a lower number."
         )
 
 
 def unnamed_result_remarks(package: Package, runtime: Runtime) -> Iterator[str]:
-    """Says what is assumed about the result of a project's class, which has predicted already."""
+    """Reports the assumptions made about a custom class's output. Call it after predicting."""
     runtime = runtime.unordered if isinstance(runtime, OrderedRuntime) else runtime
     if not isinstance(runtime, OwnCodeRuntime):
         return

@@ -1,4 +1,4 @@
-"""Finds the files that a model's own class loads, and notices when they change."""
+"""Locates the files that a custom model class loads, and detects changes to them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class PackedFiles:
     digest: str
 
     def have_changed(self, project: Path) -> bool:
-        """Whether the path has other files now."""
+        """Returns whether the files have changed since they were packed."""
         path = Path(self.path)
         if path.is_absolute() and not path.exists():
             return False  # a temporary folder, which the step itself had filled
@@ -29,9 +29,9 @@ class PackedFiles:
 
 
 def pack(path: Path, project: Path) -> tuple[Mapping[str, Path], PackedFiles]:
-    """The files at a path by their names, and a record of them. Raises BadInput."""
-    place = locate(path, project)
-    return files_in(place), PackedFiles(str(path), _digest(place))
+    """Returns the files at a path by name, and a record of their digest. Raises BadInput."""
+    location = locate(path, project)
+    return files_in(location), PackedFiles(str(path), _digest(location))
 
 
 def locate(path: Path, project: Path) -> Path:
@@ -40,28 +40,28 @@ def locate(path: Path, project: Path) -> Path:
     Raises BadInput if it is in neither, or has different files in each.
     """
     candidates = list(dict.fromkeys((folder / path).resolve() for folder in (project, Path.cwd())))
-    places = [place for place in candidates if place.exists()]
-    if not places:
+    matches = [location for location in candidates if location.exists()]
+    if not matches:
         raise BadInput(
-            f"the model's files are not at {' or '.join(map(str, candidates))}",
-            "Give their path in the project. Files that Git ignores are not sent to a platform.",
+            f"the model's files were not found at {' or '.join(map(str, candidates))}",
+            "Use a path in the project. Files that Git ignores are not sent to a platform.",
         )
-    if len(places) > 1 and _digest(places[0]) != _digest(places[1]):
+    if len(matches) > 1 and _digest(matches[0]) != _digest(matches[1]):
         raise BadInput(
-            f"the model's files could be {places[0]} or {places[1]}, which differ",
-            f"Train from {project}, or give an absolute path.",
+            f"the model's files could be {matches[0]} or {matches[1]}, which differ",
+            f"Train from {project}, or use an absolute path.",
         )
-    return places[0]
+    return matches[0]
 
 
-def files_in(place: Path) -> dict[str, Path]:
-    """All files of a folder by their names in it, or a single file by its name."""
-    if place.is_file():
-        return {place.name: place}
-    files = (file for file in place.rglob("*") if file.is_file())
-    return {file.relative_to(place).as_posix(): file for file in files}
+def files_in(location: Path) -> dict[str, Path]:
+    """Maps relative names to paths, for a single file or for all files in a folder."""
+    if location.is_file():
+        return {location.name: location}
+    files = (file for file in location.rglob("*") if file.is_file())
+    return {file.relative_to(location).as_posix(): file for file in files}
 
 
-def _digest(place: Path) -> str:
-    root = place if place.is_dir() else place.parent
-    return files_digest(root, sorted(files_in(place).values()))
+def _digest(location: Path) -> str:
+    root = location if location.is_dir() else location.parent
+    return files_digest(root, sorted(files_in(location).values()))

@@ -1,4 +1,4 @@
-"""Tells whether two predictions of the same rows differ by more than chance.
+"""Tests whether two models' predictions for the same rows differ significantly.
 
 The standard error of the difference comes from a delete-a-group jackknife (Kott, 2001), which works
 for any metric. Rows that depend on each other stay in one group.
@@ -24,19 +24,19 @@ _GROUPS = 40
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Predictions:
-    """Outcomes with the kind of answer that their scores are."""
+    """Labels and scores, together with the model's output type."""
 
     outcomes: Outcomes
     answer: Answer
 
     def metric(self, name: str, rows: Ints | None = None) -> float | None:
-        """One metric of all rows, or of those at some indexes."""
+        """Computes a metric on all rows, or on the given row indexes."""
         outcomes = self.outcomes if rows is None else self.outcomes.take(rows)
         return MEASURES[self.answer.kind][name](outcomes, self.answer)
 
 
 def groups_of(model: CanvasModel, rows: pa.Table) -> Ints:
-    """A group number for each row. A group has whole queries, whole entities, or a span of time."""
+    """Assigns each row to a jackknife group, by query, entity or time span."""
     columns = (model.spine.group,) if model.spine.group else model.split.columns
     if columns and set(columns) <= set(rows.column_names):
         return np.asarray(bucket_of(rows.select(columns), 2**31 - 1) % _GROUPS, np.int64)
@@ -48,14 +48,14 @@ def groups_of(model: CanvasModel, rows: pa.Table) -> Ints:
 
 
 def advantage(metric: str, ours: float, theirs: float) -> float:
-    """By how much our value of a metric is better than theirs; negative if it is worse."""
+    """Returns how much better ``ours`` is than ``theirs``; negative if it is worse."""
     return ours - theirs if metric in RISING else theirs - ours
 
 
 def chance_margin(
     metric: str, ours: Predictions, theirs: Predictions, groups: Ints, level: float
 ) -> float:
-    """The difference in a metric that chance exceeds, in one direction, with probability ``level``.
+    """Returns the smallest metric difference that is significant at ``level`` (one-sided).
 
     It is 0 if there are too few groups to estimate it.
     """

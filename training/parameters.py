@@ -17,15 +17,15 @@ from tondo.training.package.child import ask_child, with_retries
 from tondo.training.trainers.settings import DEFAULTS, parameters_at, settings_of
 
 _TREES = ("xgboost", "lightgbm")
-"""The frameworks that can try parameters themselves."""
+"""The frameworks that can validate their own parameters."""
 
 
 def check_parameters(model: CanvasModel, accepted: StepCache | None = None) -> None:
-    """Raises BadInput for a parameter that the framework does not know, or whose value it refuses.
+    """Raises BadInput for an unknown framework parameter or an invalid value.
 
-    The library itself decides if it is installed, in a child process, because loading it here would
-    take seconds. The cache remembers what it ``accepted``. A ``train`` step of the model may
-    give parameters any meaning.
+    If the library is installed, it validates the parameters in a child process, because importing
+    it here would take seconds. ``accepted`` caches successful checks. Models with a custom
+    ``train`` step are skipped, since it may interpret parameters differently.
     """
     if model.train is not None:
         return
@@ -33,7 +33,7 @@ def check_parameters(model: CanvasModel, accepted: StepCache | None = None) -> N
         _check_towers(model, settings_of(model.family, model.framework, model.parameters))
     if model.framework not in _TREES or not model.parameters:
         return
-    if find_spec(model.framework) is None:  # to apply a project, no extra is needed
+    if find_spec(model.framework) is None:  # applying a project must not require extras
         return
     final = {**parameters_at(model.parameters, model.rounds), "objective": model.objective}
     parameters = orjson.dumps(final, default=str).decode()
@@ -47,17 +47,17 @@ def check_parameters(model: CanvasModel, accepted: StepCache | None = None) -> N
 
 
 def _check_towers(model: CanvasModel, settings: Mapping[str, Any]) -> None:
-    """Raises BadInput for an answer that two towers cannot give, or a parameter of theirs alone."""
+    """Raises BadInput for an invalid use of the two-tower parameters."""
     kinds = ("probability", "ranking", "retrieval")
     if settings.get("items") and model.answer_kind not in kinds:
         raise BadInput(
-            f"{model.family}: two towers cannot answer {model.answer_kind}",
-            f"Choose {', '.join(kinds)}, or leave out items.",
+            f"{model.family}: a two-tower model cannot predict {model.answer_kind}",
+            f"Choose {', '.join(kinds)}, or remove the items parameter.",
         )
     if "vector" in model.parameters and not settings.get("items"):
         raise BadInput(
-            f"{model.family}: only two towers have a vector",
-            "Name the views of the item: parameters={'items': ['product']}.",
+            f"{model.family}: the vector parameter requires a two-tower model",
+            "List the item's views: parameters={'items': ['product']}.",
         )
 
 

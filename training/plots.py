@@ -16,25 +16,25 @@ from tondo.training.tuning.trial import Trial
 _INK, _GRID = "#1f2933", "#d9dee5"
 _COLOURS = ("#b4431f", "#52708f", "#8a8d3f", "#7a5c94")
 _ACROSS = 3
-"""The plots of a search beside each other."""
+"""The number of plots per row in a search figure."""
 
 
 def plot_evaluation(path: Path, title: str, models: Sequence[tuple[Curves, float | None]]) -> Path:
-    """ROC and calibration; ``models`` are curves with their AUC, the model itself first."""
+    """Plots ROC and calibration curves. ``models`` has (curves, AUC) pairs, candidate first."""
     figure = _figure(title, 5.2, fontweight="bold")
     left, right = figure.subplots(1, 2)
     for axes in (left, right):
         _style(axes)
-    for place, (curves, auc) in enumerate(models):
-        look = {"color": _COLOURS[place % len(_COLOURS)], "linewidth": 2}
+    for index, (curves, auc) in enumerate(models):
+        style = {"color": _COLOURS[index % len(_COLOURS)], "linewidth": 2}
         name = f"{curves.name}  (AUC {'undefined' if auc is None else f'{auc:.3f}'})"
-        left.plot(curves.false_positive, curves.true_positive, label=name, **look)
+        left.plot(curves.false_positive, curves.true_positive, label=name, **style)
         points = [(each.promised, each.observed) for each in curves.calibration]
-        right.plot(*zip(*points, strict=True), label=curves.name, marker="o", markersize=5, **look)
+        right.plot(*zip(*points, strict=True), label=curves.name, marker="o", markersize=5, **style)
     highest = max(max(b.promised, b.observed) for c, _ in models for b in c.calibration)
     _label(left, "ROC", "false positive rate", "true positive rate", 1.0)
-    reach = min(1.0, highest * 1.15 + 0.02)  # with some room above the highest bin
-    _label(right, "Calibration", "predicted probability", "observed rate", reach)
+    limit = min(1.0, highest * 1.15 + 0.02)  # with some room above the highest bin
+    _label(right, "Calibration", "predicted probability", "observed rate", limit)
     path.parent.mkdir(parents=True, exist_ok=True)
     figure.savefig(path, metadata={"Software": None})
     return path
@@ -51,7 +51,7 @@ def _figure(title: str, height: float, **font: Any) -> Any:
 
 
 def _style(axes: Any) -> None:
-    """Gives axes the look of all plots: a pale grid and no frame."""
+    """Applies the shared plot style: a pale grid and no frame."""
     axes.grid(True, color=_GRID, linewidth=0.8)
     axes.set_axisbelow(True)
     axes.tick_params(colors=_INK, length=0)
@@ -59,10 +59,10 @@ def _style(axes: Any) -> None:
         side.set_visible(False)
 
 
-def _label(axes: Any, title: str, x: str, y: str, reach: float) -> None:
-    axes.plot([0, reach], [0, reach], color="#9aa5b1", linewidth=1, linestyle=(0, (4, 3)))
-    axes.set_xlim(0, reach)
-    axes.set_ylim(0, reach)
+def _label(axes: Any, title: str, x: str, y: str, limit: float) -> None:
+    axes.plot([0, limit], [0, limit], color="#9aa5b1", linewidth=1, linestyle=(0, (4, 3)))
+    axes.set_xlim(0, limit)
+    axes.set_ylim(0, limit)
     axes.set_aspect("equal")
     axes.set_title(title, fontsize=12, color=_INK, loc="left")
     axes.set_xlabel(x, color=_INK)
@@ -71,18 +71,18 @@ def _label(axes: Any, title: str, x: str, y: str, reach: float) -> None:
 
 
 def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) -> Path:
-    """The values of a search in the order of its trials, and against each parameter.
+    """Plots a search's metric by trial number and against each parameter.
 
     Raises ModuleNotFoundError if the plot library is not installed.
     """
-    shown = [trial for trial in trials if trial.value is not None and not trial.fold]
-    down = -(-(1 + len(space)) // _ACROSS)
-    figure = _figure(f"{metric} on the validation period", 3.4 * down + 0.4)
-    panels = figure.subplots(down, _ACROSS, squeeze=False).flat
-    _draw_history(next(panels), shown, metric)
+    scored = [trial for trial in trials if trial.value is not None and not trial.fold]
+    rows = -(-(1 + len(space)) // _ACROSS)
+    figure = _figure(f"{metric} on the validation period", 3.4 * rows + 0.4)
+    panels = figure.subplots(rows, _ACROSS, squeeze=False).flat
+    _draw_history(next(panels), scored, metric)
     for name, option in space.items():
         axes = next(panels)
-        _draw_trials(axes, shown, [trial.parameters.get(name) for trial in shown], name)
+        _draw_trials(axes, scored, [trial.parameters.get(name) for trial in scored], name)
         if isinstance(option, Range) and option.log:
             ticks = np.geomspace(option.low, option.high, 4)
             axes.set_xscale("log")
@@ -94,17 +94,17 @@ def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) 
     return path
 
 
-def _draw_history(axes: Any, shown: list[Trial], metric: str) -> None:
-    _draw_trials(axes, shown, [trial.number for trial in shown], "trial")
+def _draw_history(axes: Any, trials: list[Trial], metric: str) -> None:
+    _draw_trials(axes, trials, [trial.number for trial in trials], "trial")
     best = np.maximum if metric in RISING else np.minimum
-    values = best.accumulate([trial.value or 0.0 for trial in shown])
-    axes.step([trial.number for trial in shown], values, where="post", color=_COLOURS[0])
+    values = best.accumulate([trial.value or 0.0 for trial in trials])
+    axes.step([trial.number for trial in trials], values, where="post", color=_COLOURS[0])
 
 
-def _draw_trials(axes: Any, shown: list[Trial], places: list[Any], label: str) -> None:
-    """A dot for each trial."""
+def _draw_trials(axes: Any, trials: list[Trial], values: list[Any], label: str) -> None:
+    """Draws a scatter plot with one dot per trial."""
     _style(axes)
-    is_number = all(isinstance(place, int | float) for place in places)
-    x = places if is_number else [str(place) for place in places]
-    axes.scatter(x, [trial.value for trial in shown], color=_COLOURS[1], s=22)
+    is_number = all(isinstance(value, int | float) for value in values)
+    x = values if is_number else [str(value) for value in values]
+    axes.scatter(x, [trial.value for trial in trials], color=_COLOURS[1], s=22)
     axes.set_xlabel(label, color=_INK)

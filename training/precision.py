@@ -1,4 +1,4 @@
-"""Finds columns whose values are too large for float32 to keep their differences."""
+"""Finds columns whose values are too large to tell apart as float32."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tondo.training.package.columns import MatrixColumn, computed, narrowed, out
 
 _ENOUGH_ROWS = 20_000
 _MOST_ERROR = 0.02
-"""Rounding errors below this share of a column's spread hardly matter to a model."""
+"""Rounding errors below this fraction of a column's spread hardly matter to a model."""
 
 
 def lost_precision(
     name: str, column: MatrixColumn, plan: ServicePlan, splits: Sequence[pa.Table]
 ) -> str:
-    """Says that float32 merges different values of a column in a split; "" if it hardly does."""
+    """Returns a warning if float32 noticeably merges a column's distinct values; else ""."""
     if column.categories is not None or column.tokenizer:
         return ""
     for rows in splits:
@@ -32,8 +32,8 @@ def lost_precision(
         values = values.filter(pc.is_finite(values))
         exact = np.asarray(values)[:: max(1, len(values) // _ENOUGH_ROWS)]
         distinct = np.unique(exact)
-        kept = len(np.unique(narrowed(distinct.astype(np.float64))))
-        if kept == len(distinct):
+        remaining = len(np.unique(narrowed(distinct.astype(np.float64))))
+        if remaining == len(distinct):
             continue
         low, high = np.quantile(distinct, [0.05, 0.95], method="nearest").tolist()
         is_noise = high - low < 1e-12 * abs(low) and pa.types.is_floating(values.type)
@@ -42,20 +42,20 @@ def lost_precision(
             is_feature = isinstance(column.expr, Col) and ":" in name and column.length is None
             example = f'ref("{name}") {offset}' if is_feature else f"... {offset}"
             return (
-                f"Models read {name} as float32, which loses its differences: {len(distinct):,} "
-                f"values become {kept:,}. Subtract an offset in its feature view or in the model's "
-                f"columns ({example}), and train again."
+                f"Models read {name} as float32, which loses precision: {len(distinct):,} "
+                f"values become {remaining:,}. Subtract an offset in its feature view or in the "
+                f"model's columns ({example}), and train again."
             )
     return ""
 
 
 def lost_label_precision(labels: Floats) -> str:
-    """Says that float32 merges different values of a numeric label; "" if it hardly does."""
+    """Returns a warning if float32 noticeably merges a label's distinct values; else ""."""
     for values in labels.reshape(len(labels), -1).T:
         low, high = np.quantile(values, [0.05, 0.95]).tolist()
         if high - low > 1e-12 * abs(low) and _is_too_coarse(low, high):
             return (
-                "Most trainers read the label as float32, which loses its differences. Subtract an "
+                "Most trainers read the label as float32, which loses precision. Subtract an "
                 f"offset such as {low:.0f} in Spine(label=…), and train again."
             )
     return ""

@@ -10,10 +10,10 @@ from tondo.training.package.reasons import reason
 
 
 def pretrained_file(name: str, file: str) -> Path:
-    """A file of a pretrained model. Raises BadInput if it cannot be had.
+    """Returns the path of a pretrained model's file. Raises BadInput if it is unavailable.
 
-    ``name`` is a folder, or a name on Hugging Face, with a revision after ``@`` if wanted. Files
-    from there are kept in its client's cache.
+    ``name`` is a local folder, or a Hugging Face model with an optional ``@revision``. Downloads
+    are stored in the Hugging Face cache.
     """
     folder = Path(name).expanduser()
     if folder.is_dir():
@@ -25,8 +25,8 @@ def pretrained_file(name: str, file: str) -> Path:
         from huggingface_hub import hf_hub_download
 
         return Path(hf_hub_download(repository, file, revision=revision or None))
-    except Exception as error:  # of several libraries, below the client
+    except Exception as error:  # the client raises errors from several libraries
         raise BadInput(
             f"{file} of the pretrained model {name!r} cannot be loaded: {reason(error)}",
-            install_hint(error) or "Give the name of a model on Hugging Face, or a local folder.",
+            install_hint(error) or "Use the name of a model on Hugging Face, or a local folder.",
         ) from error

@@ -21,7 +21,7 @@ _LIBRARIES = (
 class CodeState:
     """The digest of a model's directory, its commit, and whether it had uncommitted changes.
 
-    If Git does not know the directory, ``commit`` is empty and the code counts as dirty.
+    If Git does not track the directory, ``commit`` is empty and the code counts as dirty.
     """
 
     digest: str
@@ -53,7 +53,7 @@ def _git(directory: Path, *arguments: str) -> str | None:
     """The output of a git command, or None if it fails."""
     command = ["git", "-C", str(directory), *arguments]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=True)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=20, check=True)
     except (OSError, subprocess.SubprocessError):
         return None
-    return done.stdout.strip()
+    return result.stdout.strip()

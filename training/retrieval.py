@@ -1,4 +1,4 @@
-"""Two towers and retrieval: which columns describe items, and at what places models find them."""
+"""Two-tower retrieval: identifies the item columns, and ranks items for evaluation."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from tondo.training.package.towers import plan_of
 from tondo.training.scores import places
 
 _MOST_PAIRS = 3_000_000_000
-"""Rows are measured at equal distances if all of them would need more pairs; that takes seconds."""
+"""The maximum number of query-item pairs to score. Above it, rows are sampled evenly."""
 
 
 def items_of(dataset: Dataset) -> pa.Table | None:
-    """One row of each item, or None for other answers than retrieval.
+    """Returns one row per item, or None unless the dataset is for retrieval.
 
-    It is the last row before the test, as if the vectors of all items were written then; for new
-    items it is the first one in the test.
+    Uses each item's last row before the test period, as if all item vectors were written then. New
+    items use their first test row.
     """
     if dataset.answer.kind != "retrieval":
         return None
@@ -39,10 +39,9 @@ def items_of(dataset: Dataset) -> pa.Table | None:
 
 
 def judged(package: Package, items: pa.Table | None) -> Runtime:
-    """What gives the scores that the metrics of a package are about.
+    """Returns the runtime that produces the scores for evaluating a package.
 
-    With ``items``, a score is the place of the row's item among them, from 0, or NaN if it was not
-    measured.
+    With ``items``, a score is the zero-based rank of the row's item, or NaN if it was not sampled.
     """
     runtime: Any = package.shared_runtime()
     return runtime if items is None else _Places(runtime, package.prepare_table(items))
@@ -62,39 +61,39 @@ class _Places(Runtime):
 
 
 def item_places(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]:
-    """The places of the item's columns in the matrix; none if the model has no towers.
+    """Returns the matrix indexes of the item columns; empty unless it is a two-tower model.
 
     Raises BadInput if a name among its ``items`` is unknown, a side has no columns, or both sides
     need the same key or request field.
     """
     if model.framework != "torch" or not model.parameters.get("items"):
         return ()
-    named = {name.replace(":", "__") for name in model.parameters["items"]}
+    item_names = {name.replace(":", "__") for name in model.parameters["items"]}
     views = {output.column: output.view for output in dataset.plan.outputs}
-    known = {*views.values(), *(column.name for column in dataset.columns)}
-    for name in sorted(named - known):
+    valid_names = {*views.values(), *(column.name for column in dataset.columns)}
+    for name in sorted(item_names - valid_names):
         raise BadInput(
             f"{model.family}: items has {name!r}, which is neither a view nor a column",
-            did_you_mean(name, known, "names"),
+            did_you_mean(name, valid_names, "names"),
         )
     items = [
         column
         for column in dataset.columns
-        if column.name in named or {views[name] for name in column.expr.names()} <= named
+        if column.name in item_names or {views[name] for name in column.expr.names()} <= item_names
     ]
-    others = [column for column in dataset.columns if column not in items]
-    if not (others and items):
+    query_columns = [column for column in dataset.columns if column not in items]
+    if not (query_columns and items):
         raise BadInput(
-            f"{model.family}: no column is left for the {'item' if others else 'query'}",
-            "Name the views of the item in items. All other columns are the query's.",
+            f"{model.family}: no column is left for the {'item' if query_columns else 'query'}",
+            "List the item's views in items. All other columns belong to the query.",
         )
-    plans = plan_of(dataset.plan, others), plan_of(dataset.plan, items)
+    plans = plan_of(dataset.plan, query_columns), plan_of(dataset.plan, items)
     needed = [{*side.key_columns, *side.request_columns} for side in plans]
     if shared := sorted(set.intersection(*needed)):
         raise BadInput(
-            f"{model.family}: the columns of the query and those of the item need the same "
+            f"{model.family}: the query columns and the item columns need the same "
             f"{', '.join(shared)}",
-            "Name every view of the item in items, and leave out columns that compare both sides.",
+            "List all of the item's views in items, and remove columns that compare both sides.",
         )
     inputs = set(input_names(items))
-    return tuple(place for place, name in enumerate(input_names(dataset.columns)) if name in inputs)
+    return tuple(index for index, name in enumerate(input_names(dataset.columns)) if name in inputs)

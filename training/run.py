@@ -61,7 +61,7 @@ from tondo.training.trainers.port import FittedModel, Trainer
 class RunPorts:
     """The interfaces that a run uses; ``app`` chooses the implementations.
 
-    ``baseline_trainer`` trains the baselines, by default ``trainer`` does. A local one saves the
+    ``baseline_trainer`` trains the baselines and defaults to ``trainer``. A local one saves the
     start of a cluster job for each of them, and gives the same models. ``commit`` is called before
     anything is stored outside the run's folder, and may raise to end the run there. ``elsewhere``
     runs the steps that have resources of their own.
@@ -83,8 +83,8 @@ class RunInputs:
 
     A baseline without a frame of its own uses another frame that has its columns; ``plans`` must
     then have its plan. ``parents`` are the versions that the new one is derived from. Without
-    ``caching``, every step runs. ``join`` gives the champion the features that it learned, if they
-    have changed their meaning since.
+    ``caching``, every step runs. ``join`` gives the champion the features it was trained on, if
+    their definitions have changed since.
     """
 
     run_id: str
@@ -97,9 +97,9 @@ class RunInputs:
     caching: Caching | None = None
     join: Join | None = None
     champion_learned: LearnedRows | None = None
-    """The rows that the champion has learned from, on which it is not compared."""
+    """The rows that the champion was trained on, which the comparison excludes."""
     most_lost: float = math.inf
-    """How much worse than the champion, as a share, a version may be whatever its gates allow."""
+    """The maximum relative regression from the champion, regardless of the model's gates."""
     champion_recorded: Mapping[str, float | None] = field(default_factory=dict)
     """The champion's metrics on its own test rows."""
     label: str = ""
@@ -112,10 +112,9 @@ class RunInputs:
 class RunResult:
     """A registered version with its evaluation, the decision on its promotion, and the reports.
 
-    ``champion`` has the champion's metrics on the test rows that it has not learned from. It is
+    ``champion`` has the champion's metrics on the test rows that it was not trained on. It is
     None without a champion, or if it could not be compared; ``not_compared`` then says why.
-    ``steps`` are those that were taken.
-    ``remarks`` say what deserves a second look, and what could not be cached.
+    ``steps`` lists the completed steps, and ``remarks`` has warnings about the model and the cache.
     """
 
     version: ModelVersion
@@ -159,19 +158,19 @@ def _evaluate_and_register(
     ports: RunPorts,
     resident_bytes: int,
 ) -> RunResult:
-    """The rest of a run whose package is validated. ``frames`` are those of its baselines."""
+    """Evaluates and registers a validated package. ``frames`` are for the baselines."""
     context, model = stepper.context, stepper.context.model
     stepper.run_until("evaluate")
     dataset, fitted, package, evaluation = (stepper.outputs[name].value for name in STEPS)
-    foreign = _foreign(model, dataset)
+    import_warning = _foreign(model, dataset)
     stepper.remarks.extend(_own_training_remarks(model, inputs))
-    stepper.remarks.extend(filter(None, (overlap(model, dataset), foreign, fitted.remark)))
-    near = replace(context, trainer=ports.baseline_trainer or ports.trainer)
+    stepper.remarks.extend(filter(None, (overlap(model, dataset), import_warning, fitted.remark)))
+    baseline_context = replace(context, trainer=ports.baseline_trainer or ports.trainer)
     baselines = {
         name: stepper.once(
             f"baseline {name}",
             [frame_digest(frame)],
-            partial(evaluate_baseline, near, name, frame),
+            partial(evaluate_baseline, baseline_context, name, frame),
         )
         for name, frame in frames.items()
     }
@@ -198,7 +197,7 @@ def _evaluate_and_register(
     context.report(Progress("register"))
     ports.commit()
     draft = _draft(context, inputs, dataset, package, resident_bytes)
-    of_baselines = [
+    baseline_metrics = [
         Metric(f"{model.metric}_of_{name}", each.value(model.metric))
         for name, each in baselines.items()
     ]
@@ -206,7 +205,7 @@ def _evaluate_and_register(
     version = ports.gallery.create(
         replace(
             draft,
-            metrics=(*evaluation.metrics, *of_baselines),
+            metrics=(*evaluation.metrics, *baseline_metrics),
             digest=digest,
             evaluation=evaluation_digest,
         )
@@ -240,21 +239,21 @@ def _gated(
     package: Package,
     evaluation: Evaluation,
 ) -> tuple[Comparison, Decision, list[str]]:
-    """The comparison with the champion, the decision of the gates, and remarks on them."""
-    read = dataset.read_by(package)
+    """Applies the gates, and returns the champion comparison, the decision and any warnings."""
+    prepared = dataset.read_by(package)
     runtime = judged(package, items_of(dataset))
-    scores = runtime.predict(read.test.matrix)
-    dataset.answer.check(scores)  # a model's own evaluate step may not have
+    scores = runtime.predict(prepared.test.matrix)
+    dataset.answer.check(scores)  # a custom evaluate step may have skipped this check
 
     def validation_scores() -> Floats | None:
-        return fitted.before_refit if model.refit else runtime.predict(read.validate.matrix)
+        return fitted.before_refit if model.refit else runtime.predict(prepared.validate.matrix)
 
     constant = check_against_constant(model, dataset, scores, validation_scores)
     comparison = Comparison()
     if inputs.champion and inputs.label_change:
         comparison = Comparison(problem=f"{inputs.label_change}, so the two are not comparable")
-    elif inputs.champion and (foreign := _foreign(model, dataset)):
-        comparison = Comparison(problem=foreign)
+    elif inputs.champion and (import_warning := _foreign(model, dataset)):
+        comparison = Comparison(problem=import_warning)
     elif inputs.champion:
         champion = Champion(inputs.champion, inputs.champion_learned, inputs.join)
         comparison = with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
@@ -274,23 +273,25 @@ def _gated(
         margin=comparison.margin,
     )
     if comparison.flattered is not None:
-        despite = gate(comparison.flattered, rows="rows that the champion may have learned from")
-        decision = despite if isinstance(despite, Promote) else decision
-    useless = constant.why_held(model.gates)
+        fallback = gate(
+            comparison.flattered, rows="rows that the champion may have been trained on"
+        )
+        decision = fallback if isinstance(fallback, Promote) else decision
+    hold_reason = constant.why_held(model.gates)
     remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
     remarks += comparison.remarks
     if inputs.champion and not (package.has_own_code or inputs.champion.has_own_code):
         remarks += layout_remarks(inputs.champion.manifest.columns, package.manifest.columns)
-    if dataset.answer.kind == "values" and not useless:
+    if dataset.answer.kind == "values" and not hold_reason:
         names, means = dataset.answer.names, dataset.train.label.mean(axis=0)
         remarks += weak_target_remarks(names, dataset.test.label, scores, "a constant", means)
-    if dataset.answer.kind == "value" and model.metric == "rmse" and not useless:
+    if dataset.answer.kind == "value" and model.metric == "rmse" and not hold_reason:
         remarks += shifted_level_remarks(dataset.test.label, scores)
-    measured_now = comparison.champion or comparison.flattered or {}
-    if decline := decline_remark(model.metric, measured_now, inputs.champion_recorded):
+    champion_metrics = comparison.champion or comparison.flattered or {}
+    if decline := decline_remark(model.metric, champion_metrics, inputs.champion_recorded):
         remarks.append(decline)
-    if useless and isinstance(decision, Promote):
-        decision = Hold(useless)
+    if hold_reason and isinstance(decision, Promote):
+        decision = Hold(hold_reason)
     elif constant.problem or constant.doubt:
         remarks.append(constant.problem or constant.doubt)
     if dataset.answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
@@ -298,15 +299,15 @@ def _gated(
             "Its probabilities are all 0 or 1, as if they were classes. If it has predict_proba, "
             "return that instead of predict."
         )
-    elif dataset.answer.kind in ("probability", "classes") and not useless:
+    elif dataset.answer.kind in ("probability", "classes") and not hold_reason:
         remarks += calibration_remarks(dataset.test.label, scores)
-    return comparison, decision, [*remarks, *_answer_remarks(model, read, package, runtime)]
+    return comparison, decision, [*remarks, *_answer_remarks(model, prepared, package, runtime)]
 
 
 def _answer_remarks(
     model: CanvasModel, dataset: Dataset, package: Package, runtime: Runtime
 ) -> Iterator[str]:
-    """Where the answers of a model may not be those that its author expects."""
+    """Yields warnings about predictions that may surprise the model's author."""
     is_imported, rows = IMPORTED in model.parameters, dataset.test.matrix
     is_external = is_imported or model.train is not None
     if is_external and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
@@ -315,26 +316,26 @@ def _answer_remarks(
         yield from failing_gap_remarks(dataset, runtime)
     if is_external:
         yield from crossing_remarks(runtime, dataset.answer, rows)
-    if not is_imported:  # an import has said how it matched them
+    if not is_imported:  # the import already reported how it matched the outputs
         yield from unnamed_result_remarks(package, runtime)
     if package.has_own_code:
         yield from declared_type_remarks(package, rows)
 
 
 def _foreign(model: CanvasModel, dataset: Dataset) -> str:
-    """Why the metrics of a model from elsewhere may be too good, if they may be."""
+    """Returns a warning if an imported model may have been trained on the test rows; else ""."""
     latest = latest_row(model.parameters, datetime.max.replace(tzinfo=UTC))
     if not may_know(latest, dataset, model.spine.time):
         return ""
-    what = f"{model.parameters[IMPORTED]} may have learned from the test rows"
+    message = f"{model.parameters[IMPORTED]} may have been trained on the test rows"
     if UNTIL in model.parameters:
         why = why_tested_on_learned(model.parameters, dataset, model.spine.time)
-        return why or f"{what}, which have no times to compare with --learned-until"
-    return f"{what}; if it has not, import it with --learned-until"
+        return why or f"{message}, which have no times to compare with --learned-until"
+    return f"{message}; if it was not, import it with --learned-until"
 
 
 def _own_training_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
-    """Names the settings that only the default train step applies, if the model has its own."""
+    """Warns about settings that a custom train step may ignore."""
     is_fitted_already = inputs.parents or IMPORTED in model.parameters
     if model.train is None or is_fitted_already:
         return []
@@ -346,9 +347,9 @@ def _own_training_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
 
 
 def _blind(dataset: Dataset) -> str:
-    """Why the model knows nothing about some rows, if it does."""
-    blind = [name for name, split in dataset.splits().items() if np.isnan(split.matrix).all()]
-    return f"all its features are missing in all rows for {', '.join(blind)}" if blind else ""
+    """Returns a message if all features are missing throughout any split; else ""."""
+    empty = [name for name, split in dataset.splits().items() if np.isnan(split.matrix).all()]
+    return f"all its features are missing in all rows for {', '.join(empty)}" if empty else ""
 
 
 def _draft(
@@ -402,10 +403,10 @@ def _left_out(model: CanvasModel, dataset: Dataset) -> ModelInputs:
 def _plot(
     stepper: Stepper, evaluation: Evaluation, baselines: Mapping[str, Evaluation]
 ) -> tuple[Path | None, str]:
-    """The plot of ROC and calibration, if the answer is a probability.
+    """Plots the ROC and calibration curves of a model that predicts a probability.
 
-    If its library is missing, the text says how to install it. Drawing takes longer than all cached
-    steps.
+    If its library is missing, the returned string explains how to install it. The plot is cached,
+    because drawing it takes longer than loading all cached steps.
     """
     path = stepper.context.folder / "evaluation.png"
     evaluations = [evaluation, *baselines.values()]

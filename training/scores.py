@@ -35,8 +35,8 @@ def auc(label: Floats, score: Floats) -> float | None:
         return None
     if np.isnan(score).any():  # which would otherwise rank above every number
         return float("nan")
-    _, place, count = np.unique(score, return_inverse=True, return_counts=True)
-    rank = (np.cumsum(count) - (count - 1) / 2)[place]
+    _, index, count = np.unique(score, return_inverse=True, return_counts=True)
+    rank = (np.cumsum(count) - (count - 1) / 2)[index]
     rank_sum = float(rank[label == 1].sum())
     return (rank_sum - positive * (positive + 1) / 2) / (positive * negative)
 
@@ -87,62 +87,62 @@ def mean_absolute(label: Floats, score: Floats) -> float:
 
 
 def log_loss_of_classes(label: Floats, score: Floats) -> float:
-    """The mean negative logarithm of the probability of the actual class; 0 for an unknown one."""
-    place = label.astype(np.int64)
-    actual = np.take_along_axis(score, np.maximum(place, 0)[:, None], axis=1)[:, 0]
+    """Returns the multiclass log loss. An unseen class is given a probability of 0."""
+    index = label.astype(np.int64)
+    actual = np.take_along_axis(score, np.maximum(index, 0)[:, None], axis=1)[:, 0]
     actual = actual / np.maximum(score.sum(axis=1), 1)  # rounding up must not lower the loss
-    return float(-np.mean(np.log(np.clip(np.where(place < 0, 0.0, actual), _TINY, 1))))
+    return float(-np.mean(np.log(np.clip(np.where(index < 0, 0.0, actual), _TINY, 1))))
 
 
 def accuracy(label: Floats, score: Floats) -> float:
-    """The share of rows whose most probable class is the actual one."""
+    """Returns the fraction of rows whose most probable class is correct."""
     return float(np.mean(score.argmax(axis=1) == label))
 
 
 def precision_and_recall(
-    label: Floats, score: Floats, place: int
+    label: Floats, score: Floats, index: int
 ) -> tuple[float | None, float | None]:
-    """How many predictions of a class are right, and how many of its rows are found.
+    """Returns the precision and recall of one class.
 
     None if the class is never predicted, or never occurs.
     """
-    said, actual = score.argmax(axis=1) == place, label == place
-    right = float((said & actual).sum())
-    precision = right / int(said.sum()) if said.any() else None
+    predicted, actual = score.argmax(axis=1) == index, label == index
+    right = float((predicted & actual).sum())
+    precision = right / int(predicted.sum()) if predicted.any() else None
     return precision, right / int(actual.sum()) if actual.any() else None
 
 
 def macro_f1(label: Floats, score: Floats) -> float | None:
     """The mean F1 score of the classes that occur or are predicted."""
-    said = score.argmax(axis=1)
+    predicted = score.argmax(axis=1)
     scores = []
-    for place in range(score.shape[1]):
-        both = (said == place).sum() + (label == place).sum()
+    for index in range(score.shape[1]):
+        both = (predicted == index).sum() + (label == index).sum()
         if both:
-            scores.append(2 * ((said == place) & (label == place)).sum() / both)
+            scores.append(2 * ((predicted == index) & (label == index)).sum() / both)
     return float(np.mean(scores)) if scores else None
 
 
 def macro_auc(label: Floats, score: Floats) -> float | None:
     """The mean area under the ROC curve of each class against all others.
 
-    None if no class both occurs and is absent.
+    None if no class has both positive and negative rows.
     """
-    each = (auc((label == k).astype(np.float64), score[:, k]) for k in range(score.shape[1]))
-    known = [value for value in each if value is not None]
-    return float(np.mean(known)) if known else None
+    per_class = (auc((label == k).astype(np.float64), score[:, k]) for k in range(score.shape[1]))
+    values = [value for value in per_class if value is not None]
+    return float(np.mean(values)) if values else None
 
 
 def pinball(label: Floats, score: Floats, levels: Floats) -> float:
     """The mean pinball loss over the quantiles with these levels."""
-    missed = label[:, None] - score
-    return float(np.mean(np.maximum(levels * missed, (levels - 1) * missed)))
+    error = label[:, None] - score
+    return float(np.mean(np.maximum(levels * error, (levels - 1) * error)))
 
 
 def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
     """The mean normalized discounted cumulative gain, with gains of 2^label - 1.
 
-    Groups without a relevant row are left out, because every order of them is equally good. None if
+    Groups without a relevant row are skipped, because every order of them is equally good. None if
     no group remains. Rows with the same score share their gains, so their order does not matter.
     """
     groups = np.zeros(len(label), dtype=np.int64) if group is None else group
@@ -154,7 +154,7 @@ def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
 
 
 def places(query: Floats, item: Floats, items: Floats) -> Floats:
-    """How many of all ``items`` fit each query better than its own ``item``; all are vectors.
+    """Returns the zero-based rank of each query's ``item`` among all ``items``, by dot product.
 
     Other items that fit equally well count half, so that a model gains nothing from ties. If the
     fit is not a number, the item is last.
@@ -163,36 +163,36 @@ def places(query: Floats, item: Floats, items: Floats) -> Floats:
     fit = (query * item).sum(axis=1)
     counts = np.empty(len(query))
     for start in range(0, len(query), _ROWS_AT_ONCE):
-        some = slice(start, start + _ROWS_AT_ONCE)
-        fits = query[some] @ items.T
-        better = (fits > fit[some, None] + _TIE).sum(axis=1)
-        tied = (fits >= fit[some, None] - _TIE).sum(axis=1) - better
-        counts[some] = better + np.maximum(tied - 1, 0) / 2
+        batch = slice(start, start + _ROWS_AT_ONCE)
+        fits = query[batch] @ items.T
+        better = (fits > fit[batch, None] + _TIE).sum(axis=1)
+        tied = (fits >= fit[batch, None] - _TIE).sum(axis=1) - better
+        counts[batch] = better + np.maximum(tied - 1, 0) / 2
     return np.where(np.isfinite(fit), counts, len(items))
 
 
 def places_among(query: Floats, item: Floats, name: Floats) -> Floats:
-    """The ``places`` of the rows' items, with a number for a name, among the items of all rows."""
+    """Ranks each row's item among the distinct items of all rows, identified by ``name``."""
     _, first = np.unique(name, return_index=True)
     return places(query, item, item[first])
 
 
-def recall(place: Floats, most: int) -> float | None:
-    """The share of rows whose item is among the first ``most``, of those that were measured."""
-    known = place[~np.isnan(place)]
-    return float(np.mean(known < most)) if len(known) else None
+def recall(ranks: Floats, k: int) -> float | None:
+    """Returns the fraction of measured rows whose item is ranked in the top ``k``."""
+    valid_ranks = ranks[~np.isnan(ranks)]
+    return float(np.mean(valid_ranks < k)) if len(valid_ranks) else None
 
 
-def reciprocal_rank(place: Floats) -> float | None:
-    """The mean of one divided by the item's rank, of the rows that were measured."""
-    known = place[~np.isnan(place)]
-    return float(np.mean(1 / (known + 1))) if len(known) else None
+def reciprocal_rank(ranks: Floats) -> float | None:
+    """Returns the mean reciprocal rank (MRR) of the measured rows."""
+    valid_ranks = ranks[~np.isnan(ranks)]
+    return float(np.mean(1 / (valid_ranks + 1))) if len(valid_ranks) else None
 
 
 def is_calibrated(error: float, score: Floats) -> bool:
-    """Whether a calibration error is small beside the share of the rarer outcome."""
-    share = float(score.mean())
-    return error <= _CALIBRATED * min(share, 1 - share)
+    """Returns whether a calibration error is small relative to the rarer outcome's rate."""
+    rate = float(score.mean())
+    return error <= _CALIBRATED * min(rate, 1 - rate)
 
 
 def expected_metrics(score: Floats) -> dict[str, float | None]:
@@ -211,9 +211,9 @@ def expected_metrics(score: Floats) -> dict[str, float | None]:
 
 
 def expected_auc(score: Floats) -> float | None:
-    """The expected number of rightly ordered pairs, divided by that of all pairs of two classes.
+    """Returns the expected AUC of calibrated probabilities, or None if it is undefined.
 
-    None if there is no such pair.
+    This is the expected number of correctly ordered pairs over that of all positive-negative pairs.
     """
     value, count = np.unique(score, return_counts=True)
     positive, negative = value * count, (1 - value) * count
@@ -229,9 +229,9 @@ def expected_auc(score: Floats) -> float | None:
 def _discounted(group: Ints, key: Floats, gain: Floats) -> Floats:
     """The discounted gains of each group, with its rows in the order of ``key``."""
     order = np.lexsort((key, group))
-    _, first, place = np.unique(group[order], return_index=True, return_inverse=True)
-    rank = np.arange(len(order)) - first[place]
+    _, first, index = np.unique(group[order], return_index=True, return_inverse=True)
+    rank = np.arange(len(order)) - first[index]
     is_new = (rank == 0) | (key[order] != np.roll(key[order], 1))
     tie = np.cumsum(is_new) - 1
     shared = (np.bincount(tie, gain[order]) / np.bincount(tie))[tie]
-    return np.asarray(np.bincount(place, shared / np.log2(rank + 2.0)), dtype=np.float64)
+    return np.asarray(np.bincount(index, shared / np.log2(rank + 2.0)), dtype=np.float64)

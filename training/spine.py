@@ -31,13 +31,12 @@ _SHOWN = 5
 
 
 def spine_table(model: CanvasModel, lake: Lake) -> EventTable:
-    """The table with the rows to learn from. Raises BadInput if their time is not known."""
-    place = model.spine.table
-    table = LakeEvents(lake, place) if isinstance(place, str) else events_of(place, lake)
+    """Returns the table of training rows. Raises BadInput if it has no time column."""
+    origin = model.spine.table
+    table = LakeEvents(lake, origin) if isinstance(origin, str) else events_of(origin, lake)
     if model.spine.time == ARRIVED and ARRIVED not in table.names():
         raise BadInput(
-            f"the spine of {model.family} does not say when the rows of {model.spine.place} "
-            "happened",
+            f"the spine of {model.family} has no time column for {model.spine.place}",
             "Name the column with Spine(time=…).",
         )
     return table
@@ -58,12 +57,12 @@ def read_spine(
     plans: Sequence[ServicePlan],
     sources: Iterable[Source] = (),
 ) -> pa.Table:
-    """The spine of a snapshot of its table, with one row for each event id, as in features.
+    """Reads the spine from a table snapshot, deduplicated by event ID as features are.
 
-    ``sources`` are the applied ones, of which one may declare the id of the table's rows.
+    ``sources`` are the applied sources; one of them may declare the table's ID columns.
     """
-    place, columns = model.spine.table, spine_columns(model, plans)
-    declared = [s for s in sources if s.table == place] if isinstance(place, str) else [place]
+    origin, columns = model.spine.table, spine_columns(model, plans)
+    declared = [s for s in sources if s.table == origin] if isinstance(origin, str) else [origin]
     source = next((each for each in declared if each.id_columns and each.schema), None)
     if source is None or not {*source.deciding_columns(columns)} <= {*table.names()}:
         return build_spine(model, table.scan(snapshot, columns), plans)
@@ -81,8 +80,8 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
 
     Rows keep their order. Raises BadInput if the table lacks a column.
     """
-    kept = _kept(model, plans)
-    for name in (*kept, *spine_columns(model, ())):
+    columns = _kept(model, plans)
+    for name in (*columns, *spine_columns(model, ())):
         if name not in table.column_names:
             raise BadInput(
                 f"{model.spine.place} has no column {name!r}, which {model.family} needs",
@@ -93,7 +92,7 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
     if model.spine.where is not None:
         table = table.filter(_evaluated(model.spine.where, table))
     values = {name: _evaluated(expr, table) for name, expr in model.spine.labels().items()}
-    spine = table.select(kept).append_column(LABEL, label_column(model, values))
+    spine = table.select(columns).append_column(LABEL, label_column(model, values))
     has_label = pc.invert(pc.is_null(spine.column(LABEL), nan_is_null=True))
     if model.spine.group:
         has_label = pc.and_(has_label, pc.is_valid(spine.column(model.spine.group)))
@@ -101,18 +100,18 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
 
 
 def _latest(table: pa.Table, by: Sequence[str]) -> pa.Table:
-    """Facts without those that a later load has again, which are the rows with the same ``by``."""
-    came = table.column(ARRIVED).to_numpy()
-    rows = table.select([*by, ARRIVED]).append_column("__row", pa.array(np.arange(len(came))))
+    """Keeps only the most recently loaded rows for each value of the ``by`` columns."""
+    arrivals = table.column(ARRIVED).to_numpy()
+    rows = table.select([*by, ARRIVED]).append_column("__row", pa.array(np.arange(len(arrivals))))
     groups = rows.group_by([*by]).aggregate([(ARRIVED, "max"), ("__row", "list")])
-    places = pc.list_flatten(groups.column("__row_list")).to_numpy()
+    indexes = pc.list_flatten(groups.column("__row_list")).to_numpy()
     sizes = pc.list_value_length(groups.column("__row_list")).to_numpy()
     newest = np.repeat(groups.column(f"{ARRIVED}_max").to_numpy(), sizes)
-    return table.take(pa.array(np.sort(places[came[places] == newest])))
+    return table.take(pa.array(np.sort(indexes[arrivals[indexes] == newest])))
 
 
 def _kept(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
-    """The columns of the spine's table that the spine has as well."""
+    """Returns the table columns that are copied into the spine."""
     spine = model.spine
     inputs = [name for plan in plans for name in (*plan.key_columns, *plan.request_columns)]
     others = [*model.segments, *model.split.columns, spine.served, spine.group]
@@ -120,9 +119,9 @@ def _kept(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
 
 
 def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
-    """The label of each row as the model learns it, from the values of its labels by name.
+    """Builds the training label column from the label values by name.
 
-    Classes and items are text, several numbers are a list, which is null if one of them is.
+    Classes and items become strings. Multiple targets become a list, which is null if any is null.
     """
     if model.answer_kind in ("classes", "retrieval"):
         return values[""].cast(pa.string())
@@ -152,15 +151,15 @@ def label_numbers(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> Any
 
 
 def not_learnable(model: CanvasModel, values: Sequence[object]) -> BadInput:
-    """The error for a label that the model cannot learn, with its distinct values."""
+    """Returns the error for an unusable label, listing its distinct values."""
     name = next(iter(model.spine.labels().values())).names()[0]
-    shown = [f"{v:g}" if isinstance(v, float) else repr(v) for v in values[:_SHOWN]]
+    examples = [f"{v:g}" if isinstance(v, float) else repr(v) for v in values[:_SHOWN]]
     more = ", …" if len(values) > _SHOWN else ""
-    comparison = f"col({name!r}) {'==' if isinstance(values[0], str) else '>'} {shown[0]}"
+    comparison = f"col({name!r}) {'==' if isinstance(values[0], str) else '>'} {examples[0]}"
     return BadInput(
-        f"{model.family} cannot learn the label {name!r} of {model.spine.place}, "
-        f"which has the values {', '.join(shown)}{more}",
-        f'Learn each value as a class with answer="classes", or compare it: label={comparison}.',
+        f"{model.family} cannot train on the label {name!r} of {model.spine.place}, "
+        f"which has the values {', '.join(examples)}{more}",
+        f'Treat each value as a class with answer="classes", or compare it: label={comparison}.',
     )
 
 

@@ -1,4 +1,4 @@
-"""Splits of the rows to learn from: by time, by time up to the newest row, or at random."""
+"""Time, rolling and random splits into training, validation and test rows."""
 
 from __future__ import annotations
 
@@ -23,13 +23,19 @@ ENDS = ("train_until", "validate_until", "test_until")
 
 @dataclass(frozen=True, slots=True)
 class TimeSplit:
-    """Three periods ``[from, to)`` of the spine's time, as datetimes with a time zone or UTC µs.
+    """Splits rows into three fixed periods by the spine's time column.
 
-    Each period ends before the next begins, so that no model is tested on its past.
+    Each period is a half-open ``(start, end)`` pair of timezone-aware datetimes or UTC µs. They
+    must be in order and must not overlap, so that a model is never tested on its past.
+
+    Args:
+        train: The period to train on.
+        validate: The period for early stopping and tuning.
+        test: The period for the final evaluation.
     """
 
     columns: ClassVar[tuple[str, ...]] = ()
-    """The columns that it needs besides the time."""
+    """The columns that the split needs besides the time."""
     train: Period
     validate: Period
     test: Period
@@ -40,7 +46,7 @@ class TimeSplit:
         if any(late < early for early, late in itertools.pairwise(edges)):
             raise DefinitionError(
                 "the periods of a time split overlap or are out of order",
-                "Give train, validate and test in chronological order, without overlap.",
+                "Put train, validate and test in chronological order, without overlap.",
             )
 
     def periods(self) -> dict[str, Period]:
@@ -61,7 +67,7 @@ class TimeSplit:
         validate_until: Moment | None = None,
         test_until: Moment | None = None,
     ) -> TimeSplit:
-        """The split with other ends. The next period moves along, and keeps its distance."""
+        """Returns a copy with new end times, preserving the gaps between the periods."""
         return TimeSplit(
             train=(self.train[0], _first(train_until, self.train[1])),
             validate=(
@@ -77,14 +83,20 @@ class TimeSplit:
 
 @dataclass(frozen=True, slots=True)
 class RollingSplit:
-    """Three adjacent periods of given lengths, such as ``days(365)``; the last ends at ``until``.
+    """Splits rows into three consecutive periods that end at the newest labeled row.
 
-    Without ``until``, it ends with the newest row that has a label, so that every run learns from
-    newer rows. The run then records the periods that it used.
+    For example: ``RollingSplit(train=days(365), validate=days(30), test=days(30))``. Each run
+    records the periods that it used.
+
+    Args:
+        train: The length of the training period.
+        validate: The length of the validation period.
+        test: The length of the test period.
+        until: A fixed end for the test period, instead of the newest labeled row.
     """
 
     columns: ClassVar[tuple[str, ...]] = ()
-    """The columns that it needs besides the time."""
+    """The columns that the split needs besides the time."""
     train: int
     validate: int
     test: int
@@ -97,13 +109,13 @@ class RollingSplit:
             is_length = is_duration(length)
             if not is_length and (type(length) is not int or length <= 0 or lacks_unit(length)):
                 raise DefinitionError(
-                    f"{length!r} is not the length of a period",
+                    f"{length!r} is not a valid period length",
                     "Write train=days(365), with days from tondo.features.",
                 )
             set_fields(self, **{name: checked_duration("RollingSplit", name, length, least=1)})
 
     def at(self, until: Moment) -> TimeSplit:
-        """The periods of which the last ends at ``until``."""
+        """Returns the fixed time split that ends at ``until``."""
         end = _micros(until)
         test = end - self.test
         validate = test - self.validate
@@ -111,7 +123,7 @@ class RollingSplit:
 
     def bounds(self) -> dict[str, tuple[int, int]]:
         """The three periods by name, in UTC µs. Raises DefinitionError if they are still open."""
-        return self._fixed("its periods").bounds()
+        return self._to_time_split("its periods").bounds()
 
     def ends(self) -> dict[str, int]:
         """The ends of the periods in UTC µs; none if they depend on the newest row."""
@@ -123,13 +135,15 @@ class RollingSplit:
         validate_until: Moment | None = None,
         test_until: Moment | None = None,
     ) -> RollingSplit | TimeSplit:
-        """The split with other ends; see ``TimeSplit``."""
+        """Returns a copy with new end times; see ``TimeSplit.ending``."""
         moved = self if test_until is None else replace(self, until=test_until)
         if train_until is None and validate_until is None:
             return moved
-        return moved._fixed("train_until and validate_until").ending(train_until, validate_until)
+        return moved._to_time_split("train_until and validate_until").ending(
+            train_until, validate_until
+        )
 
-    def _fixed(self, what: str) -> TimeSplit:
+    def _to_time_split(self, what: str) -> TimeSplit:
         if self.until is None:
             raise DefinitionError(
                 f"{what} cannot be determined: a rolling split ends with the newest row",
@@ -140,11 +154,16 @@ class RollingSplit:
 
 @dataclass(frozen=True, slots=True)
 class RandomSplit:
-    """Shares of the rows, drawn by a hash of the columns ``by``; whatever is left goes to training.
+    """Splits rows at random, by hashing one or more columns.
 
-    Rows with the same values of ``by`` are always in the same part. Name the columns that identify
-    a row to split rows at random, or those of an entity to have none of them in two parts. The same
-    ``seed`` gives the same parts, also after rows were added.
+    For example: ``RandomSplit(by="customer_id", test=0.2)``.
+
+    Args:
+        by: The columns to hash. Rows with equal values are always in the same split, so use a
+            row ID to split individual rows, or an entity key to keep each entity together.
+        validate: The fraction of rows for validation.
+        test: The fraction of rows for testing. The remaining rows are used for training.
+        seed: The hash seed. With the same seed, rows stay in their split as new rows arrive.
     """
 
     by: str | tuple[str, ...]
@@ -156,11 +175,11 @@ class RandomSplit:
         check_fields(self)
         if not self.columns:
             raise DefinitionError("a random split needs columns", 'Write by="customer_id".')
-        shares = (self.validate, self.test)
-        if min(shares) * PARTS < 1 or sum(shares) * PARTS > PARTS - 1:
+        fractions = (self.validate, self.test)
+        if min(fractions) * PARTS < 1 or sum(fractions) * PARTS > PARTS - 1:
             raise DefinitionError(
-                f"validate={self.validate} and test={self.test} are not shares of the rows",
-                "Write validate=0.1, test=0.1. The others are for training.",
+                f"validate={self.validate} and test={self.test} are not valid fractions",
+                "Write validate=0.1, test=0.1. The remaining rows are used for training.",
             )
 
     @property
@@ -171,19 +190,19 @@ class RandomSplit:
     def bounds(self) -> dict[str, EntitySplit]:
         """The three parts by name, as ranges of the hash."""
         validate, test = round(self.validate * PARTS), round(self.test * PARTS)
-        shares = {"train": PARTS - validate - test, "validate": validate, "test": test}
-        return entity_splits(self.columns, shares, self.seed)
+        sizes = {"train": PARTS - validate - test, "validate": validate, "test": test}
+        return entity_splits(self.columns, sizes, self.seed)
 
     def ends(self) -> dict[str, int]:
-        """No ends, as the parts are no periods."""
+        """Returns an empty dict, because a random split has no periods."""
         return {}
 
     def ending(self, **ends: Moment | None) -> RandomSplit:
-        """The same split. Raises DefinitionError if an end is given, as it has none."""
+        """Returns the split unchanged. Raises DefinitionError if any end time is given."""
         if names := [name for name, end in ends.items() if end is not None]:
             raise DefinitionError(
-                f"{names[0]} has no meaning for a random split",
-                "Leave it out, or split the rows by time.",
+                f"{names[0]} does not apply to a random split",
+                "Remove this setting, or split the rows by time.",
             )
         return self
 
@@ -196,12 +215,12 @@ def _micros(moment: Moment) -> int:
 
 
 def _next_start(period: Period, following: Period, new_end: Moment | None) -> Moment:
-    """Where ``following`` starts if ``period`` gets a new end. A gap keeps labels from leaking."""
+    """Returns the next period's new start, preserving the gap that prevents label leakage."""
     if new_end is None:
         return following[0]
     gap = _micros(following[0]) - _micros(period[1])
     return _micros(new_end) + gap if gap else new_end
 
 
-def _first(moment: Moment | None, otherwise: Moment) -> Moment:
-    return otherwise if moment is None else moment
+def _first(moment: Moment | None, default: Moment) -> Moment:
+    return default if moment is None else moment

@@ -1,4 +1,4 @@
-"""Runs the steps of a model one after the other, or takes their outputs from the cache."""
+"""Runs a model's steps in order, reusing cached outputs where possible."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ _OUTPUTS = {
 
 @dataclass(frozen=True, slots=True)
 class Caching:
-    """Where outputs are kept, and the project whose code decides whether they still hold.
+    """The step cache, and the project whose code determines whether its entries are valid.
 
-    The step ``first`` and those after it run anew, and those before it must be in the cache.
+    If ``first`` is set, that step and all later steps run again; earlier steps must be cached.
     """
 
     cache: StepCache
@@ -47,7 +47,7 @@ class Caching:
 
 
 Elsewhere = Callable[[str, Resources, RunContext, Sequence[Any]], Any]
-"""Runs a step outside of this process, with some resources, and returns its output.
+"""A function that runs a step remotely with the given resources, and returns its output.
 
 Raises TrainingError if it fails or exceeds a limit.
 """
@@ -64,7 +64,7 @@ class StepDone:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Stepper:
-    """Runs the steps of one run; its last three fields grow with each."""
+    """Runs the steps of one training run, collecting their outputs, timings and warnings."""
 
     context: RunContext
     caching: Caching | None = None
@@ -74,7 +74,7 @@ class Stepper:
     remarks: list[str] = field(default_factory=list)
 
     def run(self, name: str) -> Output:
-        """The output of a step of the model, for the outputs of earlier ones."""
+        """Runs a step on the outputs of earlier steps, or returns its cached output."""
         model, inputs = self.context.model, [self.outputs[each] for each in _INPUTS[name]]
         function = getattr(model, name) or getattr(steps, name)
         code = Code()
@@ -102,7 +102,7 @@ class Stepper:
                 self.outputs[name] = self.run(name)
 
     def once(self, name: str, inputs: Sequence[str], work: Callable[[], Any]) -> Any:
-        """The result of other work on the model, which depends on inputs with these digests."""
+        """Runs ``work``, caching its result by name, model and input digests."""
         context = replace(self.context, model=seen_by(name, self.context.model, ()))
         return self._output(name, Code(), context, inputs, work).value
 
@@ -125,7 +125,7 @@ class Stepper:
         return output
 
     def _key(self, name: str, code: Code, context: RunContext, digests: Sequence[str]) -> str:
-        """The key of the output, or "" if it cannot be kept."""
+        """Returns the output's cache key, or "" if it cannot be cached."""
         if self.caching is None or not all(digests):
             return ""
         try:
@@ -151,12 +151,12 @@ class Stepper:
         if output is None and is_before:
             raise BadInput(
                 f"{name} is not in the cache for this code, data, parameters and environment",
-                "Run the training without --from.",
+                "Run the command again without --from.",
             )
         return output
 
     def _store(self, name: str, key: str, value: Any) -> str:
-        """Keeps an output, and returns its digest; "" if it cannot be kept."""
+        """Caches an output and returns its digest, or "" if it cannot be cached."""
         if self.caching is None or not key:
             return ""
         try:
@@ -174,7 +174,7 @@ def _has_changed_files(output: Any, project: Project) -> bool:
 
 
 def _checked(name: str, function: Callable[..., Any], output: Any) -> Any:
-    """The output of a step. Raises TrainingError, at the step's definition, for None."""
+    """Returns a step's output. Raises TrainingError with the step's location if it is None."""
     if output is not None:
         return output
     code = getattr(function, "__code__", None)

@@ -73,12 +73,12 @@ def train(context: RunContext, dataset: Dataset) -> FittedModel:
 
 
 def _refit(context: RunContext, dataset: Dataset, first: FittedModel) -> FittedModel:
-    """Keeps the curve of the first training, since only that was measured on unseen rows."""
+    """Retrains on both splits. Keeps the first fit's curve, which was measured on unseen rows."""
     model = replace(context.model, rounds=first.best_round + 1, early_stopping=0)
-    # Checkpoints are kept by run id, and the second training must not resume the first.
-    again = replace(context, model=model, run_id=f"{context.run_id}-refit")
+    # Checkpoints are kept by run id, and the second fit must not resume the first.
+    refit_context = replace(context, model=model, run_id=f"{context.run_id}-refit")
     rows = combined(dataset.train, _validation_rows(model, dataset))
-    second = fit(again, replace(dataset, train=rows))
+    second = fit(refit_context, replace(dataset, train=rows))
     return replace(
         second,
         curve=first.curve,
@@ -89,7 +89,7 @@ def _refit(context: RunContext, dataset: Dataset, first: FittedModel) -> FittedM
 
 
 def _validation_scores(fitted: FittedModel, dataset: Dataset) -> Floats | None:
-    """None for retrieval, whose scores need a package."""
+    """Scores the validation rows. Returns None for retrieval, which needs a package."""
     if dataset.answer.kind == "retrieval":
         return None
     with TemporaryDirectory() as folder:
@@ -99,7 +99,7 @@ def _validation_scores(fitted: FittedModel, dataset: Dataset) -> Floats | None:
 
 
 def fit(context: RunContext, dataset: Dataset) -> FittedModel:
-    """The same for any labels that the trainer can learn, such as probabilities."""
+    """Fits a model without ``train``'s label check or refit, so labels may be probabilities."""
     model, data = context.model, context.folder / "data"
     weights = recency_weights(model, dataset.train)
     job = TrainingJob(
@@ -124,18 +124,18 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
 
 def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Package:
     """Packages the model with sample rows from the test split and the baseline for drift."""
-    if IMPORTED not in context.model.parameters:  # an import has matched them, with its options
+    if IMPORTED not in context.model.parameters:  # imports have already matched their columns
         fitted = with_named_columns(fitted, dataset, OutputOptions(context.model.spine.labels()))
     if fitted.columns:
         prepare = compiler_for(fitted.framework)(dataset.plan, fitted.columns)
         dataset = dataset.reading(fitted.columns, lambda part: prepare(part.table))
     model, validate, test = context.model, dataset.validate, dataset.test.table
-    places = np.unique(np.linspace(0, len(test) - 1, SAMPLES).astype(np.int64))
+    indexes = np.unique(np.linspace(0, len(test) - 1, SAMPLES).astype(np.int64))
     if fitted.expected is not None and len(fitted.expected) < len(validate.label):
         validate = _known_rows(validate)
     if model.without:
-        read = {name for column in dataset.columns for name in column.expr.names()}
-        dataset = replace(dataset, plan=select_outputs(dataset.plan, read))
+        used_outputs = {name for column in dataset.columns for name in column.expr.names()}
+        dataset = replace(dataset, plan=select_outputs(dataset.plan, used_outputs))
     return write_package(
         context.folder / "package",
         PackageContent(
@@ -144,7 +144,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             columns=dataset.columns,
             model=fitted.model,
             objective=model.objective,
-            samples=test.take(pa.array(places)),  # at equal distances
+            samples=test.take(pa.array(indexes)),  # evenly spaced
             reference=_reference(dataset, model.spine.time),
             score_rows=validate.matrix,
             primary_metric=model.metric,
@@ -159,11 +159,13 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
 def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluation:
     """Evaluates every split and segment with the runtime that will serve the model.
 
-    A refitted model has no validation metrics, because it has learned from those rows.
+    A refitted model has no validation metrics, because it was trained on those rows.
     """
     model = context.model
-    read = dataset.read_by(package)
-    evaluation = measure(model.service, read, judged(package, items_of(dataset)), model.segments)
+    prepared = dataset.read_by(package)
+    evaluation = measure(
+        model.service, prepared, judged(package, items_of(dataset)), model.segments
+    )
     if not model.refit:
         return evaluation
     metrics = tuple(metric for metric in evaluation.metrics if metric.split != "validate")
@@ -175,13 +177,13 @@ def _validation_rows(model: CanvasModel, dataset: Dataset) -> Split:
 
 
 def _known_rows(split: Split) -> Split:
-    """Leaves out rows of classes that do not occur in training, which no trainer can measure."""
+    """Drops the rows whose class is absent from training, which trainers cannot score."""
     rows = np.flatnonzero(split.label >= 0)
     return Split(split.table.take(pa.array(rows)), split.matrix[rows], split.label[rows])
 
 
 def _reference(dataset: Dataset, time: str) -> dict[str, Bins]:
-    """Histograms of the service's numbers, of each item of its lists, and of the model's texts."""
+    """Returns drift histograms for numeric features, list elements and string inputs."""
     rows = dataset.train.table
     names = input_names(numeric_outputs(dataset.plan, rows))
     texts = text_outputs(dataset.columns)
@@ -195,5 +197,5 @@ def _reference(dataset: Dataset, time: str) -> dict[str, Bins]:
             name: with_codes(bins_of(values), values[by_time], is_float=name in floats)
             for name, values in numbers
         },
-        **{name: text_bins(rows.column(name), known) for name, known in texts.items()},
+        **{name: text_bins(rows.column(name), categories) for name, categories in texts.items()},
     }

@@ -9,7 +9,7 @@ import numpy as np
 from tondo.training.package.arrays import Floats
 
 CHAMPION_TOLERANCE = 0.05
-"""By how much a target's RMSE may exceed the champion's without a remark."""
+"""The fraction by which a target's RMSE may exceed the champion's without a warning."""
 _FEW_OF_A_CLASS = 10
 
 
@@ -21,21 +21,21 @@ def weak_target_remarks(
     rival_scores: Floats,
     tolerance: float = 0,
 ) -> Iterator[str]:
-    """A remark for each target on which the model does not beat its ``rival``."""
+    """Warns about each target on which the model does not beat its ``rival``."""
     if len(names) < 2:
         return
     errors = (np.sqrt(np.mean((each - labels) ** 2, axis=0)) for each in (scores, rival_scores))
-    for name, ours, theirs in zip(names, *errors, strict=True):
-        if ours > 0 and ours >= theirs * (1 + tolerance):
+    for name, rmse, rival_rmse in zip(names, *errors, strict=True):
+        if rmse > 0 and rmse >= rival_rmse * (1 + tolerance):
             yield (
-                f"For the target {name}, its rmse is {ours:.4g}, against {theirs:.4g} for {rival}. "
-                "The gates pool all targets, so those with the largest numbers decide: scale the "
-                "labels alike, or train a model for each."
+                f"For the target {name}, its rmse is {rmse:.4g}, against {rival_rmse:.4g} for "
+                f"{rival}. The gates pool all targets, so those with the largest values dominate. "
+                "Put the labels on the same scale, or train a model for each."
             )
 
 
 def shifted_level_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
-    """A remark if the test rows' own mean, which no gate may use, would beat the model."""
+    """Warns if the test rows' own mean, which no gate may use, would beat the model."""
     error, spread = np.sqrt(np.mean((scores - labels) ** 2)), labels.std()
     if error > spread > 0:
         yield (
@@ -45,11 +45,11 @@ def shifted_level_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
 
 
 def decisive_row_remarks(kind: str, labels: Floats) -> Iterator[str]:
-    """A remark if a score depends on a few test rows: those of a rare class, or an outlier."""
+    """Warns if a score depends on a few test rows: those of a rare class, or an outlier."""
     if kind == "probability":
         rarer = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))
         if 0 < rarer < _FEW_OF_A_CLASS:
-            yield f"The rarer class has only {rarer} of the test rows, so all numbers are rough."
+            yield f"The rarer class has only {rarer} of the test rows, so all metrics are noisy."
     elif kind == "value":
         squares = (labels - np.median(labels)) ** 2
         if squares.max() > squares.sum() / 2:

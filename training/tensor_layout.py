@@ -1,4 +1,4 @@
-"""Warns if a new version gives another meaning to the single input tensor of /v2 requests."""
+"""Warns if a new version changes the layout of the single input tensor of /v2 requests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tondo.training.package.columns import MatrixColumn
 
 
 def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> Iterator[str]:
-    """A remark if a tensor for the ``old`` columns would be accepted, but misread."""
+    """Warns if a tensor for the ``old`` columns would be accepted, but misread."""
     if len(old) == len(new) and not all(map(_is_compatible, old, new)):
         yield (
             "Its columns or category codes differ from the champion's. This only matters to /v2 "

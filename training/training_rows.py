@@ -1,4 +1,4 @@
-"""The rows that a model is fitted on: with the validation rows for a refit, and their weights."""
+"""Combines splits for a refit, and weights training rows by recency."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.training.package.arrays import Floats
 
 
 def combined(first: Split, second: Split) -> Split:
-    """The rows of two splits as one. Rows of different splits are never ranked together."""
+    """Concatenates two splits, keeping their ranking groups separate."""
     group = None
     if first.group is not None and second.group is not None:
         offset = first.group.max() - second.group.min() + 1

@@ -1,4 +1,4 @@
-"""The feature store's long jobs, ingest and joins, on Ray Data."""
+"""Runs the feature store's ingestion and join jobs on Ray Data."""
 
 from tondo.features.on_ray.ingest import ingest_on_ray
 from tondo.features.on_ray.runner import join_on_ray

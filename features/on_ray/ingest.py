@@ -39,7 +39,7 @@ from tondo.features.system.progress import Advance
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """Some rows of a file, and the ids of the two writes for them."""
+    """A chunk of a file to ingest, with the write IDs for its rows and dead letters."""
 
     file: DataFile
     format: Format
@@ -51,7 +51,7 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class Staged:
-    """The result of a piece: uncommitted files, and counts."""
+    """The uncommitted files and row counts of one chunk."""
 
     rows: StagedFiles
     letters: StagedFiles | None
@@ -73,10 +73,10 @@ def ingest_on_ray(
     needed: Needed | None = None,
     is_here: bool = False,
 ) -> IngestReport:
-    """Adds the files to the source's table in one atomic snapshot, as ``ingest`` does, on Ray.
+    """Adds files to the source's table in one atomic snapshot, like ``ingest``, but on Ray.
 
-    ``is_here`` says that only this node can read the files. Raises what ``ingest`` raises. Nothing
-    is added then, and no files are left behind.
+    Set ``is_here`` if only this node can read the files. Raises the same errors as ``ingest``, in
+    which case nothing is added and no files are left behind.
     """
     lake, paths = IcebergLake(lake_root), [Path(file).absolute() for file in files]
     intake = open_intake(lake, source, paths, again=again, format=format, needed=needed)
@@ -85,16 +85,16 @@ def ingest_on_ray(
         return nothing_to_do(lake, intake)
     latest = (clock or SystemClock()).now() + future_tolerance
     screen = Screen(source, latest, future_tolerance, intake.is_first)
-    parts_of_files = [
+    file_parts = [
         (rows, groups)
         for rows in intake.todo
         for groups in (rows.reader.groups() if isinstance(rows.reader, ParquetRows) else [None])
     ]
     # No task sees the rows of the others, so uniqueness is decided here.
-    duplicates = find_duplicates(lake, screen, [[part] for part in parts_of_files], again=again)
+    duplicates = find_duplicates(lake, screen, [[part] for part in file_parts], again=again)
     pieces = [
         Piece(rows.file, rows.format, groups, positions)
-        for (rows, groups), positions in zip(parts_of_files, duplicates, strict=True)
+        for (rows, groups), positions in zip(file_parts, duplicates, strict=True)
     ]
     stage = partial(stage_piece, lake.place, screen, again)
     letters = dead_letter_table(source).name
@@ -102,39 +102,43 @@ def ingest_on_ray(
         try:
             run = RayRunner(f"ingest:{source.name}", progress, is_here=is_here)
             staged = run("stage", stage, pieces)
-            if staged_letters := [one.letters for one in staged if one.letters is not None]:
+            if staged_letters := [
+                result.letters for result in staged if result.letters is not None
+            ]:
                 with suppress(Conflict):  # an earlier attempt committed them, and failed afterwards
-                    kept = {REPEATED: str(sum(one.counts["unexpected"] for one in staged))}
-                    lake.commit(letters, staged_letters, digest=intake.digest, summary=kept)
-            parts = [one.rows for one in staged]
+                    summary = {REPEATED: str(sum(result.counts["unexpected"] for result in staged))}
+                    lake.commit(letters, staged_letters, digest=intake.digest, summary=summary)
+            parts = [result.rows for result in staged]
             snapshot = lake.commit(source.table, parts, digest=intake.digest, summary=intake.marks)
         except BaseException:
             _discard(lake, source.table, [piece.rows_id for piece in pieces])
             if letters in lake.tables():
                 _discard(lake, letters, [piece.letters_id for piece in pieces])
             raise
-    counts = sum((one.counts for one in staged), Counter[str]())
-    known = sum(one.known for one in staged)
-    return intake.report(counts, snapshot, [one.remarks for one in staged], known)
+    counts = sum((result.counts for result in staged), Counter[str]())
+    existing_rows = sum(result.known for result in staged)
+    return intake.report(counts, snapshot, [result.remarks for result in staged], existing_rows)
 
 
-def stage_piece(place: LakePlace, unused: Screen, again: bool, piece: Piece) -> Staged:
-    """Reads, types and screens some rows, and writes them to files for a later commit.
+def stage_piece(location: LakePlace, shared_screen: Screen, again: bool, piece: Piece) -> Staged:
+    """Reads, converts and validates a chunk's rows, and stages them for a later commit.
 
     The screen is copied, because a process may get several pieces with the same one.
     """
-    lake, screen, source = IcebergLake(place), deepcopy(unused), unused.source
+    lake, screen, source = IcebergLake(location), deepcopy(shared_screen), shared_screen.source
     screen.duplicates = piece.duplicates
     file = TypedRows.of(piece.file, source.columns, piece.format)
-    with known_rows(lake, source, again) as known:
-        new = (screen.accept(t, file.file.name, known) for t in file.tables(piece.row_groups))
-        rows = lake.stage(source.table, new, piece.rows_id)
+    with known_rows(lake, source, again) as existing:
+        new_rows = (
+            screen.accept(t, file.file.name, existing) for t in file.tables(piece.row_groups)
+        )
+        rows = lake.stage(source.table, new_rows, piece.rows_id)
     letters = None
     if screen.dead:
         table = dead_letter_table(source)
         lake.create(table)
         letters = lake.stage(table.name, screen.dead, piece.letters_id)
-    return Staged(rows, letters, screen.counts, file.remarks, known.count)
+    return Staged(rows, letters, screen.counts, file.remarks, existing.count)
 
 
 def _discard(lake: IcebergLake, table: str, write_ids: Sequence[uuid.UUID]) -> None:

@@ -38,14 +38,14 @@ class RayRunner:
         self._progress = progress
         self._options: dict[str, Any] = {}
         if is_here:
-            here = ray.get_runtime_context().get_node_id()
-            self._options = {"label_selector": {"ray.io/node-id": here}}
+            node_id = ray.get_runtime_context().get_node_id()
+            self._options = {"label_selector": {"ray.io/node-id": node_id}}
         quiet_ray_data()
 
     def __call__(
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
     ) -> list[Result]:
-        """Returns the results in the order of the work.
+        """Runs ``task`` on each work item and returns the results in order.
 
         Raises the first TondoError of a task, after all tasks have ended.
         """
@@ -56,8 +56,8 @@ class RayRunner:
         run = _named(name, task, list(work))
         dataset = dataset.map_batches(run, batch_size=None, **self._options)
         dataset.set_name(name)
-        answers = sorted(self._answers(stage, dataset, len(work)), key=itemgetter(0))
-        results = [result for _, result in answers]
+        indexed_results = sorted(self._answers(stage, dataset, len(work)), key=itemgetter(0))
+        results = [result for _, result in indexed_results]
         for result in results:
             if isinstance(result, TondoError):
                 raise result
@@ -76,7 +76,7 @@ def _named(name: str, task: Callable[[Any], Any], work: list[Any]) -> Callable[[
     def run(batch: dict[str, Any]) -> dict[str, Any]:
         # As bytes, because Ray Data would try to convert the results to Arrow columns. Objects as
         # items of a dataset take three times as long.
-        pieces = (work[int(place)] for place in batch["id"])
+        pieces = (work[int(index)] for index in batch["id"])
         results = [cloudpickle.dumps(measured(_answer)(task, piece)) for piece in pieces]
         return {"id": batch["id"], "result": results}
 
@@ -85,7 +85,7 @@ def _named(name: str, task: Callable[[Any], Any], work: list[Any]) -> Callable[[
 
 
 def _answer(task: Callable[[Any], Any], piece: Any) -> Any:
-    """The result, or a TondoError as a value: Ray would wrap a raised one, and retry the task."""
+    """Runs a task, returning any TondoError as a value so that Ray does not wrap it and retry."""
     try:
         return task(piece)
     except TondoError as error:
@@ -104,10 +104,10 @@ def join_on_ray(
     progress: Advance | None = None,
     exchange: str = "",
 ) -> JoinReport:
-    """Joins a spine with tasks on the Ray cluster; the result is that of ``join_local``.
+    """Runs a point-in-time join on the Ray cluster, with the same result as ``join_local``.
 
-    Lake, spine and output must be on a disk that all nodes share. Without one, the lake must be on
-    an object storage, where the tasks ``exchange`` their files at an address.
+    The lake, spine and output must be on a disk that all nodes share. Otherwise, the lake must be
+    in object storage, and ``exchange`` is the URL for the tasks' intermediate files.
     """
     return run_join(
         plan,
@@ -125,6 +125,6 @@ def join_on_ray(
 
 
 def quiet_ray_data() -> None:
-    """Leaves Ray Data's progress to its log files; users see that of Tondo."""
+    """Hides Ray Data's progress output, because Tondo shows its own."""
     ray.data.DataContext.get_current().enable_progress_bars = False
     logging.getLogger("ray.data").setLevel(logging.ERROR)

@@ -1,7 +1,7 @@
-"""The evaluation of a version as one HTML page that needs nothing else.
+"""Renders a model version's evaluation as a self-contained HTML page.
 
-Its numbers are kept with the version as data, so that the page can be drawn again, with other costs
-or by a later release.
+The page's data is stored with the version, so it can be rendered again with different costs or by a
+later release.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ __all__ = ["Costs", "measured", "page_numbers", "write_numbers", "write_page"]
 
 
 def write_numbers(path: Path, numbers: PageNumbers) -> Path:
-    """Writes the numbers of a page."""
+    """Writes an evaluation page's data as JSON."""
     path.write_bytes(orjson.dumps(numbers, option=orjson.OPT_SERIALIZE_NUMPY))
     return path
 
@@ -28,7 +28,7 @@ def write_numbers(path: Path, numbers: PageNumbers) -> Path:
 def write_page(
     path: Path, numbers: Path, version: ModelVersion, costs: Costs | None = None
 ) -> Path:
-    """Draws the page of a version from the file of its numbers."""
+    """Renders a version's evaluation page from its JSON data file."""
     from tondo.training.evaluation_page.rendering import render
 
     path.write_text(render(read_json(numbers), version, costs), encoding="utf-8")

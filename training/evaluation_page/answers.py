@@ -1,4 +1,4 @@
-"""What an evaluation shows of the test rows, by the kind of answer."""
+"""Computes the evaluation page sections that depend on the model's output type."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _PLACES = 10
 
 
 def details(rows: Outcomes, answer: Answer) -> AnswerSections:
-    """The data of the sections that only this kind of answer has, of the rows with an answer."""
-    show = _SHOWN.get(answer.kind)
-    if show is None or not len(rows.label):
+    """Returns the section data for an output type, ignoring rows without a prediction."""
+    build_sections = _SHOWN.get(answer.kind)
+    if build_sections is None or not len(rows.label):
         return {}
-    answered = np.flatnonzero(np.isfinite(rows.parts).all(axis=1))
-    return show(rows.take(answered), answer) if answered.size else {}
+    valid_rows = np.flatnonzero(np.isfinite(rows.parts).all(axis=1))
+    return build_sections(rows.take(valid_rows), answer) if valid_rows.size else {}
 
 
 def _probability(rows: Outcomes, answer: Answer) -> AnswerSections:
@@ -37,15 +37,15 @@ def _probability(rows: Outcomes, answer: Answer) -> AnswerSections:
 
 
 def _classes(rows: Outcomes, answer: Answer) -> AnswerSections:
-    """How often each class was taken for each other one; the rare ones of many are together."""
-    actual, said = rows.label.astype(int), rows.parts.argmax(axis=1)
+    """Builds the confusion matrix, merging the rarest classes if there are too many."""
+    actual, predicted = rows.label.astype(int), rows.parts.argmax(axis=1)
     count = np.bincount(actual[actual >= 0], minlength=len(answer.names))
-    shown = np.sort(np.argsort(-count, kind="stable")[:_MOST_CLASSES])
-    place = np.full(len(answer.names) + 1, len(shown))  # the last is a class that is new
-    place[shown] = np.arange(len(shown))
-    matrix = np.zeros((len(shown) + 1, len(shown) + 1), dtype=int)
-    np.add.at(matrix, (place[actual], place[said]), 1)
-    names = [*(answer.names[k] for k in shown), OTHERS]
+    top_classes = np.sort(np.argsort(-count, kind="stable")[:_MOST_CLASSES])
+    index = np.full(len(answer.names) + 1, len(top_classes))  # last entry: unseen classes
+    index[top_classes] = np.arange(len(top_classes))
+    matrix = np.zeros((len(top_classes) + 1, len(top_classes) + 1), dtype=int)
+    np.add.at(matrix, (index[actual], index[predicted]), 1)
+    names = [*(answer.names[k] for k in top_classes), OTHERS]
     if not matrix[-1].any() and not matrix[:, -1].any():
         names, matrix = names[:-1], matrix[:-1, :-1]
     return {"confusion": {"names": names, "rows": matrix.tolist()}}
@@ -58,7 +58,7 @@ def _values(rows: Outcomes, answer: Answer) -> AnswerSections:
 
 
 def _errors(name: str, label: Floats, score: Floats) -> TargetErrors:
-    """Means of ten groups by prediction, and a histogram of the errors without their extremes."""
+    """Returns the means by prediction decile, and an error histogram without outliers."""
     groups = [g for g in np.array_split(np.argsort(score, kind="stable"), BINS) if g.size]
     error = score - label
     low, high = np.quantile(error, [0.01, 0.99])
@@ -73,10 +73,10 @@ def _errors(name: str, label: Floats, score: Floats) -> TargetErrors:
 
 
 def _quantiles(rows: Outcomes, answer: Answer) -> AnswerSections:
-    """The share of rows below each quantile, and between the lowest and the highest level."""
-    promised, order = levels(answer), np.argsort(levels(answer))
+    """Returns the fraction of labels below each quantile, and between the outermost two."""
+    expected, order = levels(answer), np.argsort(levels(answer))
     below = (rows.label[:, None] <= rows.parts).mean(axis=0)
-    data: AnswerSections = {"coverage": np.stack([promised, below], axis=1)[order].tolist()}
+    data: AnswerSections = {"coverage": np.stack([expected, below], axis=1)[order].tolist()}
     if len(order) > 1:
         low, high = rows.parts[:, order[0]], rows.parts[:, order[-1]]
         data["between"] = {
@@ -89,12 +89,12 @@ def _quantiles(rows: Outcomes, answer: Answer) -> AnswerSections:
 
 
 def _ranking(rows: Outcomes, answer: Answer) -> AnswerSections:
-    """The mean label at the top of all groups, as ranked and in the best order."""
+    """Returns the mean label at each top rank, for the model's order and the ideal order."""
     group = rows.group if rows.group is not None else np.zeros(len(rows.label), dtype=np.int64)
     return {
         "places": [
-            [place + 1, ranked, best]
-            for place, (ranked, best) in enumerate(
+            [rank + 1, ranked, best]
+            for rank, (ranked, best) in enumerate(
                 zip(
                     _mean_by_place(group, rows.score, rows.label),
                     _mean_by_place(group, rows.label, rows.label),
@@ -107,11 +107,11 @@ def _ranking(rows: Outcomes, answer: Answer) -> AnswerSections:
 
 def _mean_by_place(group: Ints, key: Floats, label: Floats) -> list[float]:
     order = np.lexsort((-key, group))
-    _, first, member = np.unique(group[order], return_index=True, return_inverse=True)
-    place = np.arange(len(order)) - first[member]
-    shown = place < _PLACES
-    sums = np.bincount(place[shown], label[order][shown])
-    return [float(value) for value in sums / np.bincount(place[shown])]
+    _, starts, member = np.unique(group[order], return_index=True, return_inverse=True)
+    rank = np.arange(len(order)) - starts[member]
+    is_top = rank < _PLACES
+    sums = np.bincount(rank[is_top], label[order][is_top])
+    return [float(value) for value in sums / np.bincount(rank[is_top])]
 
 
 _SHOWN: Mapping[str, Callable[[Outcomes, Answer], AnswerSections]] = {

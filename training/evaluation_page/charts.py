@@ -1,4 +1,4 @@
-"""Places the parts of a chart, which ``page.html`` then draws as SVG."""
+"""Computes chart layouts, which the templates render as SVG."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _TICKS = 5
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    """One axis from ``low`` to ``high``; a ``share`` is labelled in per cent."""
+    """A chart axis from ``low`` to ``high``, labeled in percent if ``is_share`` is set."""
 
     label: str
     low: float = 0.0
@@ -22,7 +22,7 @@ class Axis:
     is_share: bool = False
 
     def ticks(self) -> list[float]:
-        """Round values at equal distances."""
+        """Returns evenly spaced round values for the ticks."""
         rough = (self.high - self.low) / _TICKS
         size = 10 ** math.floor(math.log10(rough))
         step = min((size * k for k in (1, 2, 2.5, 5, 10) if size * k >= rough), default=rough)
@@ -30,17 +30,16 @@ class Axis:
         return [step * k for k in range(first, last + 1)]
 
     def text(self, value: float) -> str:
-        """The label of a tick."""
-        shown = f"{value * 100:g}" if self.is_share else f"{value:,.10g}"
-        return f"{float(shown):g}%" if self.is_share else shown
+        """Formats a tick label."""
+        number = f"{value * 100:g}" if self.is_share else f"{value:,.10g}"
+        return f"{float(number):g}%" if self.is_share else number
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """Points of the ``model``, or of a ``reference`` to compare it with.
+    """A data series for the ``model``, or for a ``reference`` to compare it with.
 
-    They are drawn as a line, with ``dots`` as well if each has a meaning of its own, or as ``bars``
-    that begin at zero.
+    It is drawn as a line, optionally with ``dots`` at each point, or as ``bars`` from zero.
     """
 
     name: str
@@ -52,7 +51,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A vertical line at a value of ``x``. Its ``kind`` is a class of the page's style."""
+    """A vertical line at ``x``, styled by the CSS class ``kind``."""
 
     x: float
     text: str = ""
@@ -71,15 +70,15 @@ class Chart:
     marks: Sequence[Mark] = field(default=())
 
     def across(self, value: float) -> float:
-        """The horizontal place of a value."""
+        """Converts a value to an SVG x coordinate."""
         return _place(value, self.x, _LEFT, _RIGHT)
 
     def up(self, value: float) -> float:
-        """The vertical place of a value."""
+        """Converts a value to an SVG y coordinate."""
         return _place(value, self.y, _BOTTOM, _TOP)
 
     def path(self, series: Series) -> str:
-        """The line through the points of a series."""
+        """Returns the SVG path through a series' points."""
         return "M" + "L".join(f"{self.across(x)} {self.up(y)}" for x, y in series.points)
 
     @property
@@ -90,13 +89,13 @@ class Chart:
 
 
 def axis_of(label: str, values: Sequence[float], *, is_share: bool = False) -> Axis:
-    """An axis that just holds these values."""
+    """Returns an axis that covers the values, with a little padding."""
     low, high = min(values), max(values)
-    room = (high - low) * 0.05 or abs(high) * 0.1 or 1.0
-    lowest = 0.0 if low >= 0 and low < high / 2 else low - room
-    return Axis(label, lowest, min(1.0, high + room) if is_share else high + room, is_share)
+    padding = (high - low) * 0.05 or abs(high) * 0.1 or 1.0
+    lowest = 0.0 if low >= 0 and low < high / 2 else low - padding
+    return Axis(label, lowest, min(1.0, high + padding) if is_share else high + padding, is_share)
 
 
 def _place(value: float, axis: Axis, start: int, end: int) -> float:
-    share = (value - axis.low) / (axis.high - axis.low)
-    return round(start + min(1.0, max(0.0, share)) * (end - start), 1)
+    fraction = (value - axis.low) / (axis.high - axis.low)
+    return round(start + min(1.0, max(0.0, fraction)) * (end - start), 1)

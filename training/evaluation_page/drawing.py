@@ -1,4 +1,4 @@
-"""The charts of a page from its numbers, and the names of metrics for people."""
+"""Builds the evaluation page's charts, and describes its metrics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tondo.training.evaluation_page.results import PageNumbers, TargetErrors
 
 _MOST_CURVES = 2
 _METRICS = {
-    "auc": ("AUC", "how often a row with the outcome gets a higher score than one without it: "
+    "auc": ("AUC", "how often a positive row gets a higher score than a negative row: "
             "0.5 is chance, 1 is perfect"),
     "logloss": ("Log loss", "how much the actual outcomes surprise the model; 0 is perfect"),
     "brier": ("Brier score", "the mean squared error of the probabilities; 0 is perfect"),
@@ -18,22 +18,19 @@ _METRICS = {
                           "happened, on average; 0 is perfect"),
     "rmse": ("RMSE", "the typical error, in the unit of the prediction; large errors count more"),
     "mae": ("Mean absolute error", "the average error, in the unit of the prediction"),
-    "accuracy": ("Accuracy", "the share of rows whose most probable class is right"),
-    "f1": ("F1", "how well the classes are found, each counting the same; 1 is perfect"),
+    "accuracy": ("Accuracy", "the fraction of rows whose predicted class is correct"),
+    "f1": ("F1", "precision and recall combined, averaged over the classes; 1 is perfect"),
     "pinball": ("Pinball loss", "how far the actual values are from the quantiles; lower is "
                 "better"),
-    "recall_10": ("Recall at 10", "how often the chosen item is among the ten that the model puts "
-                  "first"),
-    "recall_100": ("Recall at 100", "how often the chosen item is among the hundred that the model "
-                   "puts first"),
-    "mrr": ("Mean reciprocal rank", "1 if the chosen item is the first of all, 1/2 if it is the "
-            "second, and so on, on average"),
+    "recall_10": ("Recall at 10", "how often the chosen item is in the model's top 10"),
+    "recall_100": ("Recall at 100", "how often the chosen item is in the model's top 100"),
+    "mrr": ("Mean reciprocal rank", "the average of 1 / rank of the chosen item; 1 is perfect"),
     "ndcg": ("NDCG", "how close the ranking is to the best order; 1 is perfect"),
 }  # fmt: skip
 
 
 def answer_charts(numbers: PageNumbers) -> Iterator[Chart]:
-    """The charts that this kind of answer has."""
+    """Yields the charts for the model's output type."""
     if "points" in numbers:
         yield from _ranked(numbers["points"])
     if "calibration" in numbers:
@@ -47,7 +44,7 @@ def answer_charts(numbers: PageNumbers) -> Iterator[Chart]:
 
 
 def learning_charts(numbers: PageNumbers) -> Iterator[Chart]:
-    """A curve over the rounds of training for each metric of the validation rows."""
+    """Yields learning curves for the validation metrics."""
     names = sorted(numbers["curve"], key=lambda name: name != numbers["metric"])
     for name in names[:_MOST_CURVES]:
         values = enumerate(numbers["curve"][name], 1)
@@ -69,51 +66,50 @@ def _ranked(points: list[list[float]]) -> Iterator[Chart]:
     roc = [(alarms / negative, hits / positive) for _, hits, alarms in points]
     yield Chart(
         "ROC curve",
-        Axis("false alarms among rows without the outcome", is_share=True),
-        Axis("caught", is_share=True),
+        Axis("false positive rate", is_share=True),
+        Axis("true positive rate", is_share=True),
         [Series("chance", [(0, 0), (1, 1)], "reference"), Series("this model", roc)],
-        "The closer the curve is to the upper left corner, the better the model tells rows with "
-        "the outcome from those without.",
+        "The closer the curve is to the upper left corner, the better the model separates "
+        "positive from negative rows.",
     )
     curve = [(hits / positive, hits / (hits + alarms)) for _, hits, alarms in points[1:]]
     rate = positive / (positive + negative)
     yield Chart(
         "Precision and recall",
-        Axis("caught (recall)", is_share=True),
-        Axis("alarms that are right (precision)", is_share=True),
+        Axis("recall", is_share=True),
+        Axis("precision", is_share=True),
         [Series("chance", [(0, rate), (1, rate)], "reference"), Series("this model", curve)],
-        "To catch more rows with the outcome, one has to accept more false alarms.",
+        "Catching more positive rows means accepting more false alarms.",
     )
 
 
 def _calibration(bins: list[list[float]]) -> Chart:
-    points = [(promised, observed) for promised, observed, _ in bins]
+    points = [(predicted, observed) for predicted, observed, _ in bins]
     axis = axis_of("", [0.0, *(value for point in points for value in point)], is_share=True)
     return Chart(
         "Calibration",
         Axis("predicted probability", 0.0, axis.high, is_share=True),
-        Axis("how often it happened", 0.0, axis.high, is_share=True),
+        Axis("observed rate", 0.0, axis.high, is_share=True),
         [
             Series("exactly as predicted", [(0, 0), (axis.high, axis.high)], "reference"),
-            Series("a tenth of the rows each", points, dots=True),
+            Series("deciles", points, dots=True),
         ],
-        "Points above the dashed line happened more often than the model said, points below less "
-        "often.",
+        "Points above the dashed line happened more often than predicted, points below less often.",
     )
 
 
 def _errors(errors: TargetErrors) -> Iterator[Chart]:
-    of = f" of {errors['name']}" if errors["name"] else ""
-    points = [(said, actual) for said, actual, _ in errors["groups"]]
+    suffix = f" of {errors['name']}" if errors["name"] else ""
+    points = [(predicted, actual) for predicted, actual, _ in errors["groups"]]
     axis = axis_of("", [value for point in points for value in point])
     ends = [(axis.low, axis.low), (axis.high, axis.high)]
     yield Chart(
-        f"Predicted and actual values{of}",
+        f"Predicted and actual values{suffix}",
         Axis("predicted", axis.low, axis.high),
         Axis("actual", axis.low, axis.high),
         [
             Series("exactly as predicted", ends, "reference"),
-            Series("means of a tenth of the rows each", points, dots=True),
+            Series("decile means", points, dots=True),
         ],
         "Points above the dashed line were higher than predicted, points below lower.",
     )
@@ -121,7 +117,7 @@ def _errors(errors: TargetErrors) -> Iterator[Chart]:
     middles = [(a + b) / 2 for a, b in itertools.pairwise(edges)]
     bars = list(zip(middles, map(float, counts), strict=True))
     yield Chart(
-        f"Errors{of}",
+        f"Errors{suffix}",
         Axis("predicted minus actual", edges[0], edges[-1]),
         Axis("rows", 0.0, max(counts) * 1.05),
         [Series("test rows, without the most extreme 2%", bars, bars=True)],
@@ -133,21 +129,21 @@ def _errors(errors: TargetErrors) -> Iterator[Chart]:
 def _coverage(levels: list[list[float]]) -> Chart:
     return Chart(
         "Coverage",
-        Axis("promised share below the quantile", is_share=True),
-        Axis("actual share", is_share=True),
+        Axis("expected fraction below the quantile", is_share=True),
+        Axis("actual fraction", is_share=True),
         [
-            Series("exactly as promised", [(0, 0), (1, 1)], "reference"),
+            Series("perfect coverage", [(0, 0), (1, 1)], "reference"),
             Series("quantiles", [(level, share) for level, share in levels], dots=True),
         ],
-        "A quantile of 90% is right if 90% of the actual values are below it.",
+        "The 90% quantile is accurate if 90% of the actual values are below it.",
     )
 
 
-def _places(places: list[list[float]]) -> Chart:
-    ranked, best = ([(row[0], row[k]) for row in places] for k in (1, 2))
+def _places(ranks: list[list[float]]) -> Chart:
+    ranked, best = ([(row[0], row[k]) for row in ranks] for k in (1, 2))
     return Chart(
         "Relevance by rank",
-        Axis("rank", 1.0, max(2.0, float(len(places)))),
+        Axis("rank", 1.0, max(2.0, float(len(ranks)))),
         axis_of("mean label", [0.0, *(y for _, y in best)]),
         [
             Series("best order", best, "reference"),
@@ -158,5 +154,5 @@ def _places(places: list[list[float]]) -> Chart:
 
 
 def words_of(metric: str) -> tuple[str, str]:
-    """The title and the meaning of a metric; those of a project's own are not known."""
+    """Returns a metric's title and description. Custom metrics have no description."""
     return _METRICS.get(metric, (metric, ""))

@@ -1,4 +1,4 @@
-"""All numbers of a page, as JSON data that later releases can draw again."""
+"""Computes the evaluation page's data, as JSON that later releases can still render."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ FORMAT = 1
 _ENOUGH_ROWS = 2_000
 _DRAWS = 100
 _MOST_ROWS, _LEAST_ROWS, _CELLS = 5_000, 500, 50_000
-"""Of many rows, each draw takes some; the interval is scaled to all of them."""
+"""Size limits for each bootstrap sample. The interval is then scaled to the full row count."""
 _NORMAL = 1.96
 
 
 def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeasurements:
-    """What the rows of the three splits say about a package, beyond its metrics."""
+    """Measures a package's margins of error, feature importance and other page details."""
     runtime, answer = judged(package, items_of(dataset)), dataset.answer
     splits = dataset.read_by(package).splits()
     test = outcomes(dataset.test, runtime.predict(splits["test"].matrix))
-    others = {k: _some(splits[k]) for k in ("train", "validate")}
-    scored = {k: outcomes(some, runtime.predict(some.matrix)) for k, some in others.items()}
+    samples = {k: _some(splits[k]) for k in ("train", "validate")}
+    scored = {k: outcomes(sample, runtime.predict(sample.matrix)) for k, sample in samples.items()}
     return {
         "rows": {k: len(split.label) for k, split in splits.items()},
         "periods": {k: _period(split, model.spine.time) for k, split in splits.items()},
@@ -64,7 +64,7 @@ def page_numbers(
     fitted: FittedModel,
     decision: Decision,
 ) -> PageNumbers:
-    """The data of the page: what was ``measured``, and what the run knows anyway."""
+    """Combines the measurements with the training run's results into the page's data."""
     return {
         "format": FORMAT,
         **measurements,
@@ -82,7 +82,7 @@ def page_numbers(
 
 
 def _some(split: Split) -> Split:
-    """Enough rows to say how far a metric may be off; rankings need all of a group."""
+    """Samples enough rows to estimate a margin of error. Ranking splits are not sampled."""
     step = len(split.label) // _ENOUGH_ROWS
     if step < 2 or split.group is not None:
         return split
@@ -100,12 +100,12 @@ def _period(split: Split, time: str) -> list[str | None]:
 
 
 def _segments(model: CanvasModel, dataset: Dataset, test: Outcomes) -> dict[str, SegmentSize]:
-    """The number of rows of each segment, and how far its primary metric may be off."""
+    """Returns each segment's row count, and the margin of error of its primary metric."""
     segments: dict[str, SegmentSize] = {}
     for column in model.segments:
         for value, rows in segment_rows(dataset.test.table, column):
-            some = test.take(np.asarray(rows))
-            margin = margins(some, dataset.answer, [model.metric]).get(model.metric)
+            segment = test.take(np.asarray(rows))
+            margin = margins(segment, dataset.answer, [model.metric]).get(model.metric)
             segments[f"{column}={value}"] = {"rows": len(rows), "margin": margin}
     return segments
 
@@ -113,41 +113,47 @@ def _segments(model: CanvasModel, dataset: Dataset, test: Outcomes) -> dict[str,
 def margins(
     rows: Outcomes, answer: Answer, metrics: Collection[str] = (), of: int = 0
 ) -> dict[str, float | None]:
-    """Half the width of the 95 % interval of each metric, by bootstrap with a fixed seed.
+    """Returns each metric's 95% margin of error, by bootstrapping with a fixed seed.
 
-    Groups of a ranking are drawn as a whole. ``of`` is the number of all rows if these are a
-    sample. None if the rows do not determine a metric.
+    Ranking groups are resampled as a unit. If ``rows`` is a sample, ``of`` is the total row count.
+    The margin is None for a metric that is undefined on these rows.
     """
-    draw, share = _drawn(rows, np.random.default_rng(0))
-    share *= len(rows.label) / (of or len(rows.label))
+    draw, fraction = _drawn(rows, np.random.default_rng(0))
+    fraction *= len(rows.label) / (of or len(rows.label))
     formulas = {k: v for k, v in MEASURES[answer.kind].items() if not metrics or k in metrics}
     samples = [draw() for _ in range(_DRAWS)] if formulas else []
     widths: dict[str, float | None] = {}
     for name, formula in formulas.items():
         values = [formula(sample, answer) for sample in samples]
-        known = [value for value in values if value is not None]
-        is_determined = bool(known) and np.isfinite(known).all()
-        widths[name] = float(np.std(known) * np.sqrt(share) * _NORMAL) if is_determined else None
+        estimates = [value for value in values if value is not None]
+        is_determined = bool(estimates) and np.isfinite(estimates).all()
+        widths[name] = (
+            float(np.std(estimates) * np.sqrt(fraction) * _NORMAL) if is_determined else None
+        )
     return widths
 
 
 def difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[float, float]:
-    """How much higher the metric of ``b`` is, and half the width of the 95 % interval of that.
+    """Returns the metric of ``b`` minus that of ``a``, and its 95% margin of error.
 
-    Both have the same rows, which are drawn together: what makes a row hard is so to both.
+    The bootstrap is paired, because a row that is hard for one model is hard for both.
     """
     formula = MEASURES[answer.kind][metric]
-    (draw_a, share), (draw_b, _) = (_drawn(each, np.random.default_rng(0)) for each in (a, b))
+    (draw_a, fraction), (draw_b, _) = (_drawn(each, np.random.default_rng(0)) for each in (a, b))
     pairs = [(formula(draw_a(), answer), formula(draw_b(), answer)) for _ in range(_DRAWS)]
-    known = [there - here for here, there in pairs if here is not None and there is not None]
-    whole = formula(a, answer), formula(b, answer)
-    if whole[0] is None or whole[1] is None or not known:
-        raise BadInput(f"{metric} cannot be measured on these rows", "Compare them on others.")
-    return whole[1] - whole[0], float(np.std(known) * np.sqrt(share) * _NORMAL)
+    deltas = [
+        value_b - value_a
+        for value_a, value_b in pairs
+        if value_a is not None and value_b is not None
+    ]
+    overall = formula(a, answer), formula(b, answer)
+    if overall[0] is None or overall[1] is None or not deltas:
+        raise BadInput(f"{metric} cannot be measured on these rows", "Use different rows.")
+    return overall[1] - overall[0], float(np.std(deltas) * np.sqrt(fraction) * _NORMAL)
 
 
 def _drawn(rows: Outcomes, random: np.random.Generator) -> tuple[Callable[[], Outcomes], float]:
-    """A function that draws rows with replacement, and the share that it draws."""
+    """Returns a function that samples rows with replacement, and the fraction it samples."""
     if rows.group is not None:
         return _drawn_groups(rows, rows.group, random)
     count = len(rows.label)
@@ -158,14 +164,14 @@ def _drawn(rows: Outcomes, random: np.random.Generator) -> tuple[Callable[[], Ou
 def _drawn_groups(
     rows: Outcomes, group: Ints, random: np.random.Generator
 ) -> tuple[Callable[[], Outcomes], float]:
-    _, place, sizes = np.unique(group, return_inverse=True, return_counts=True)
-    members = np.split(np.argsort(place, kind="stable"), np.cumsum(sizes)[:-1])
+    _, group_index, sizes = np.unique(group, return_inverse=True, return_counts=True)
+    members = np.split(np.argsort(group_index, kind="stable"), np.cumsum(sizes)[:-1])
     size = min(len(members), _LEAST_ROWS)
 
     def draw() -> Outcomes:
         chosen = random.integers(0, len(members), size)
         index = np.concatenate([members[k] for k in chosen])
-        each = np.repeat(np.arange(size), sizes[chosen])
-        return Outcomes(rows.label[index], rows.score[index], each)
+        group_ids = np.repeat(np.arange(size), sizes[chosen])
+        return Outcomes(rows.label[index], rows.score[index], group_ids)
 
     return draw, size / len(members)

@@ -1,4 +1,4 @@
-"""Signs that an evaluation promises more than the model will keep."""
+"""Detects signs that an evaluation overstates the model's performance in production."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _SAME = 0.995
 
 
 def remarks(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]:
-    """Sentences about features, periods and classes that deserve a second look."""
+    """Returns warnings about suspicious features, periods and labels."""
     return [
         *_of_features(dataset, package),
         *_of_times(model, dataset),
@@ -47,37 +47,37 @@ def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:
 def _of_features(dataset: Dataset, package: Package) -> Iterator[str]:
     dataset = _with_package_columns(dataset, package)
     splits, train = dataset.splits(), dataset.train
-    some = slice(None, None, max(1, len(train.label) // _ENOUGH_ROWS))
-    outcome = train.label[some].reshape(len(train.label[some]), -1)
+    sample = slice(None, None, max(1, len(train.label) // _ENOUGH_ROWS))
+    outcome = train.label[sample].reshape(len(train.label[sample]), -1)
     if dataset.answer.kind == "classes":
         outcome = (outcome == np.arange(len(dataset.answer.names))).astype(np.float64)
-    asked = {request.view.name for request in dataset.plan.requests}
+    request_views = {request.view.name for request in dataset.plan.requests}
     columns = package.manifest.columns
     kinds = kinds_of(package.plan, columns)
-    for name, place, column in zip(
-        feature_names(package), inputs_of(package), columns, strict=True
-    ):
+    for name, span, column in zip(feature_names(package), inputs_of(package), columns, strict=True):
         if package.has_own_code and kinds[column.name] != NUMBER and column.categories is None:
-            continue  # lists and free texts have no numbers to look at
-        if why := lost_precision(name, column, package.plan, [s.table for s in splits.values()]):
-            yield why
+            continue  # lists and free text have no numeric values to check
+        if warning := lost_precision(
+            name, column, package.plan, [s.table for s in splits.values()]
+        ):
+            yield warning
         else:
-            yield from _of_values(name, {k: s.matrix[:, place] for k, s in splits.items()})
-        values = train.matrix[some, place]
-        # What is known of the past is right by construction, unless it is as good as the outcome.
-        limit = TOO_GOOD if name.partition(":")[0] in asked else _SAME
+            yield from _of_values(name, {k: s.matrix[:, span] for k, s in splits.items()})
+        values = train.matrix[sample, span]
+        # Historical features are point-in-time correct, so only near-perfect ones are suspect.
+        limit = TOO_GOOD if name.partition(":")[0] in request_views else _SAME
         if values.shape[1] != 1:
             continue
         is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
-        if why := leak(name, values[:, 0], outcome, is_id=is_id, limit=limit):
+        if warning := leak(name, values[:, 0], outcome, is_id=is_id, limit=limit):
             yield (
-                f"{why}. Is it known before the outcome is? If not, the model will be far worse in "
-                "production than here."
+                f"{warning}. Is it known before the outcome is? If not, the model will be far "
+                "worse in production than here."
             )
 
 
 def _of_values(name: str, values: Mapping[str, Matrix]) -> Iterator[str]:
-    """Features that are missing or constant in all rows, or only in those of some periods."""
+    """Warns if a feature is missing or constant throughout any split."""
     missing = [split for split, rows in values.items() if np.isnan(rows).all()]
     if missing:
         yield f"{name} is missing in all rows for {_listed(missing)}."
@@ -93,8 +93,8 @@ def _of_times(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
     train, test = (_span(split, model.spine.time) for split in (dataset.train, dataset.test))
     if train is not None and test is not None and train[1] >= test[0]:
         yield (
-            "The times of training and test rows overlap. If the model is to predict the future, "
-            "it will be worse at that than here."
+            "The times of training and test rows overlap. The model will perform worse on "
+            "future data than it does here."
         )
 
 
@@ -109,24 +109,24 @@ def _span(split: Split, time: str) -> tuple[int, int] | None:
 def _of_labels(dataset: Dataset) -> Iterator[str]:
     test, answer = dataset.test.label, dataset.answer
     if len(test) < _FEW_ROWS:
-        yield f"There are only {len(test):,} test rows, so all numbers are rough."
+        yield f"There are only {len(test):,} test rows, so all metrics are rough estimates."
     else:
         yield from decisive_row_remarks(answer.kind, test)
     if answer.kind == "probability" and len(np.unique(test)) < 2:
-        yield "All test rows have the same outcome: nothing can be said about the model."
-    if answer.kind in ("value", "values", "quantiles") and (why := lost_label_precision(test)):
-        yield why
+        yield "All test rows have the same outcome, so the model cannot be evaluated."
+    if answer.kind in ("value", "values", "quantiles") and (warning := lost_label_precision(test)):
+        yield warning
     if answer.kind != "classes":
         return
     for name, split in dataset.splits().items():
         absent = [c for k, c in enumerate(answer.names) if not (split.label == k).any()]
         if absent:
-            yield f"No row for {name} has the class {_listed(absent)}."
-    new = int((test < 0).sum())
-    if new:
-        yield f"{new:,} test rows have a class that the model never saw; it is always wrong there."
+            yield f"No row in the {name} split has the class {_listed(absent)}."
+    unseen = int((test < 0).sum())
+    if unseen:
+        yield f"{unseen:,} test rows have a class that the model never saw and cannot predict."
 
 
 def _listed(names: list[str]) -> str:
-    shown = names if len(names) <= 5 else [*names[:5], f"{len(names) - 5} more"]
-    return shown[0] if len(shown) == 1 else f"{', '.join(shown[:-1])} and {shown[-1]}"
+    items = names if len(names) <= 5 else [*names[:5], f"{len(names) - 5} more"]
+    return items[0] if len(items) == 1 else f"{', '.join(items[:-1])} and {items[-1]}"

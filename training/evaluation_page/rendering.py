@@ -1,4 +1,4 @@
-"""Writes the HTML page of a version from its numbers."""
+"""Renders a version's evaluation data as HTML."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _PARTS = {"class": "Class", "target": "Value", "quantile": "Quantile"}
 
 
 def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
-    """The page of a version. Raises DamagedData for numbers that this release does not know."""
+    """Renders a version's evaluation page. Raises DamagedData for an unknown data format."""
     if numbers.get("format") != FORMAT:
         raise DamagedData(
-            f"the format of the evaluation of {version.name} is unknown",
-            "Upgrade if a newer version made it.",
+            f"the evaluation of {version.name} has an unknown format",
+            "Upgrade Tondo if it was created by a newer release.",
         )
     costs, points = costs or Costs(), numbers.get("points")
     title = words_of(numbers["metric"])[0]
@@ -55,9 +55,9 @@ def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = No
 @cache
 def template(path: Path) -> jinja2.Template:
     """A page's template, which may extend ``frame.html`` and draw with ``chart.html``."""
-    places = jinja2.FileSystemLoader([path.parent, Path(__file__).parent])
+    loader = jinja2.FileSystemLoader([path.parent, Path(__file__).parent])
     environment = jinja2.Environment(
-        loader=places, autoescape=True, trim_blocks=True, lstrip_blocks=True
+        loader=loader, autoescape=True, trim_blocks=True, lstrip_blocks=True
     )
     environment.filters.update(
         short=_short, rough=_rough, percent=_percent, threshold=_threshold, count=_count, of=_of,
@@ -73,9 +73,9 @@ def _metric_rows(numbers: PageNumbers) -> list[dict[str, object]]:
         if not segment:
             title, meaning = words_of(name)
             rows.setdefault(name, {"name": name, "title": title, "meaning": meaning})[split] = value
-    whole = {"test": None, "validate": None, "train": None}
+    defaults = {"test": None, "validate": None, "train": None}
     return [
-        {**whole, **row}
+        {**defaults, **row}
         for row in sorted(rows.values(), key=lambda r: r["name"] != numbers["metric"])
     ]
 
@@ -95,7 +95,7 @@ def _of_parts(numbers: PageNumbers) -> dict[str, object]:
 
 def _segments(numbers: PageNumbers) -> list[dict[str, object]]:
     """The groups of test rows with their metrics."""
-    segments = {name: {"name": name, **about} for name, about in numbers["segments"].items()}
+    segments = {name: {"name": name, **size} for name, size in numbers["segments"].items()}
     for name, _, segment, value in numbers["metrics"]:
         if segment in segments:
             segments[segment][name] = value
@@ -103,47 +103,47 @@ def _segments(numbers: PageNumbers) -> list[dict[str, object]]:
 
 
 def _of_features(features: Sequence[FeatureImportance]) -> dict[str, object]:
-    """The features, those first that the model would miss most."""
+    """Returns the template context for the features, most important first."""
     keys: Final = ("permutation", "shap", "gain")
-    most = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
+    maximum = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
 
     def weight(row: FeatureImportance) -> tuple[float, ...]:
         return tuple(-(row[key] or 0.0) for key in keys)
 
     return {
         "features": sorted(features, key=weight),
-        "most": most,
+        "most": maximum,
         "has_shap": any(row["shap"] is not None for row in features),
     }
 
 
 def _about(numbers: PageNumbers, version: ModelVersion) -> dict[str, str]:
-    line = version.lineage
+    lineage = version.lineage
     created = datetime.fromtimestamp(version.created_at / 1e6, UTC)
     periods = {
         f"{name} rows": f"{numbers['rows'].get(name, 0):,}"
         + (f", {first} to {last}" if first else "")
         for name, (first, last) in numbers["periods"].items()
     }
-    about = {
-        "made": f"{created:%Y-%m-%d %H:%M} UTC",
+    fields = {
+        "created": f"{created:%Y-%m-%d %H:%M} UTC",
         "owner": version.owner,
-        "features of": version.service,
+        "feature service": version.service,
         "framework": version.framework,
         **periods,
-        "parameters": ", ".join(f"{k} {v}" for k, v in line.parameters.items() if k not in ENDS),
-        "run": line.run_id,
-        "commit": f"{line.commit}{' with uncommitted changes' if line.dirty else ''}"
-        if line.commit
+        "parameters": ", ".join(f"{k} {v}" for k, v in lineage.parameters.items() if k not in ENDS),
+        "run": lineage.run_id,
+        "commit": f"{lineage.commit}{' with uncommitted changes' if lineage.dirty else ''}"
+        if lineage.commit
         else "",
-        "training set": line.training_set,
+        "training set": lineage.training_set,
         "package": version.digest,
     }
-    return {name: value for name, value in about.items() if value}
+    return {name: value for name, value in fields.items() if value}
 
 
 def _short(value: float | None) -> str:
-    """A number with as many digits as people compare."""
+    """Formats a number with about four significant digits."""
     if value is None:
         return "–"
     if value and abs(value) < 0.0005:
@@ -154,7 +154,7 @@ def _short(value: float | None) -> str:
 
 
 def _rough(value: float | None) -> str:
-    """A number with three digits, but no more than four after the point."""
+    """Formats a number with three significant digits and at most four decimal places."""
     if value is None:
         return "–"
     return f"{float(f'{round(value, 4):.3g}') + 0.0:,.10g}"
@@ -170,15 +170,15 @@ def _threshold(value: float | None) -> str:
     return "never" if value is None else f"{value * 100:.3g}%"
 
 
-def _count(number: int, thing: str) -> str:
-    return f"{number:,} {thing}{'' if number == 1 else 's'}"
+def _count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def _of(value: float | None, most: float) -> float:
-    """The length of a bar in per cent of the longest."""
-    return round(100 * max(0.0, value or 0.0) / most, 1) if most > 0 else 0.0
+def _of(value: float | None, maximum: float) -> float:
+    """Returns a bar's length as a percentage of the longest bar."""
+    return round(100 * max(0.0, value or 0.0) / maximum, 1) if maximum > 0 else 0.0
 
 
 def _sentence(text: str) -> str:
-    """The text with a full stop; metrics keep their names in lower case."""
+    """Adds a final period. Does not capitalize, because metric names are lower case."""
     return text if text.endswith((".", "!", "?")) else f"{text}."

@@ -1,6 +1,6 @@
-"""The numbers of an evaluation page, as they are stored with a version.
+"""The evaluation page's data, as stored with a model version.
 
-Only the current release builds them, but the page must also render those of earlier ones.
+The page must also be able to render data written by earlier releases.
 """
 
 from typing import Any, TypedDict
@@ -42,13 +42,13 @@ class QuantileInterval(TypedDict):
 
 
 class AnswerSections(TypedDict, total=False):
-    """The sections that depend on the kind of answer."""
+    """The page sections that depend on the model's output type."""
 
     calibration: list[list[float]]  # predicted probability, observed rate, rows
     points: list[list[Any]]  # threshold (None for never), hits, false alarms
     confusion: ConfusionMatrix
     errors: list[TargetErrors]
-    coverage: list[list[float]]  # quantile level, share of labels below it
+    coverage: list[list[float]]  # quantile level, fraction of labels below it
     between: QuantileInterval
     places: list[list[float]]  # rank, mean label, mean label in the best order
 
@@ -61,7 +61,7 @@ class SegmentSize(TypedDict):
 
 
 class FeatureImportance(TypedDict):
-    """Three measures of a feature's importance, None if unknown; see ``worth``."""
+    """Three measures of a feature's importance, None if unknown."""
 
     name: str
     gain: float | None
@@ -71,7 +71,7 @@ class FeatureImportance(TypedDict):
 
 
 class PageMeasurements(AnswerSections):
-    """What is measured only for the page; ``rows``, ``periods`` and ``margins`` are by split."""
+    """Measurements taken only for the page; ``rows``, ``periods`` and ``margins`` are by split."""
 
     rows: dict[str, int]
     periods: dict[str, list[str | None]]

@@ -1,4 +1,4 @@
-"""What happens if one acts on every row whose probability reaches a threshold."""
+"""Computes precision, recall and cost at different decision thresholds."""
 
 from __future__ import annotations
 
@@ -13,46 +13,46 @@ from tondo.training.package.arrays import Floats
 _POINTS = 120
 _SHARES = (0.001, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1.0)
 RATIOS = (1, 2, 5, 10, 20, 50, 100)
-"""How many false alarms a miss may be worth."""
+"""The ratios of miss cost to false alarm cost that the page shows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Costs:
-    """What a false alarm and a miss cost, in any unit."""
+    """The costs of a false alarm and a miss, in any common unit."""
 
     false_alarm: float = 1.0
     miss: float = 1.0
 
 
 def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
-    """Thresholds from the highest score down, with the numbers of hits and of false alarms.
+    """Returns thresholds in descending order, each with its hit and false alarm counts.
 
-    The first is None and has neither: it means never to act. There are more points
-    where few rows are flagged, as costs often are lowest there.
+    The first threshold is None, which flags no rows. Points are denser where few rows are flagged,
+    because the cost is often lowest there.
     """
     order = np.argsort(-score, kind="stable")
     ranked, hits = score[order], label[order] == 1
     last = np.append(np.flatnonzero(np.diff(ranked)), len(ranked) - 1)
     spread = [np.linspace(0, 1, _POINTS), np.geomspace(1 / len(last), 1, _POINTS)]
-    kept = np.unique(np.rint(np.concatenate(spread) * (len(last) - 1)).astype(int))
-    chosen = last[kept]
+    indexes = np.unique(np.rint(np.concatenate(spread) * (len(last) - 1)).astype(int))
+    chosen = last[indexes]
     points = np.stack([ranked[chosen], np.cumsum(hits)[chosen], np.cumsum(~hits)[chosen]], axis=1)
     return [[None, 0.0, 0.0], *points.tolist()]
 
 
 def table(points: Sequence[Sequence[float]], costs: Costs) -> list[dict[str, Any]]:
-    """Some thresholds with their consequences, and ``is_best`` for the cheapest of all points."""
+    """Returns metrics for a selection of thresholds, marking the cheapest with ``is_best``."""
     rows = [_consequences(point, points[-1], costs) for point in points]
-    best = min(range(len(rows)), key=lambda place: rows[place]["cost"])
+    best = min(range(len(rows)), key=lambda index: rows[index]["cost"])
     flagged = np.array([row["flagged"] for row in rows])
-    chosen = {best, *(int(np.abs(flagged - share).argmin()) for share in _SHARES)} - {0}
+    chosen = {best, *(int(np.abs(flagged - fraction).argmin()) for fraction in _SHARES)} - {0}
     if best == 0:
         chosen.add(0)
-    return [{**rows[place], "is_best": place == best} for place in sorted(chosen)]
+    return [{**rows[index], "is_best": index == best} for index in sorted(chosen)]
 
 
 def by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
-    """The cheapest threshold if a miss costs as much as so many false alarms."""
+    """Returns the cheapest threshold for each cost ratio in ``RATIOS``."""
     cheapest = []
     for ratio in RATIOS:
         rows = [_consequences(point, points[-1], Costs(1.0, ratio)) for point in points]

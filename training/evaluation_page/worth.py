@@ -1,4 +1,4 @@
-"""Feature importance to a model: by its trees, by doing without it, and row by row."""
+"""Measures feature importance by tree gain, permutation and SHAP values."""
 
 from __future__ import annotations
 
@@ -25,22 +25,22 @@ _MOST_ROWS, _LEAST_ROWS, _SHAP_ROWS = 5_000, 200, 500
 _SECONDS = 10.0
 """The time for all shuffles; slower models are measured on fewer rows, or not at all."""
 _CLEAR = 0.3
-"""The least correlation of a feature with its contributions that is called a direction."""
+"""The minimum correlation between a feature and its SHAP values to report a direction."""
 
 
 def worth(
     package: Package, runtime: Runtime, matrix: Matrix, rows: Outcomes, metric: str
 ) -> list[FeatureImportance]:
-    """For each column of the model: ``gain``, ``permutation`` and ``shap``, None if unknown.
+    """Returns the importance of each model column; a measure is None if it is unavailable.
 
-    ``gain`` is its share in what all splits have gained. ``permutation`` is how much worse the
-    metric becomes if the column's values are shuffled among the rows. ``shap`` is its mean
-    contribution without sign, and ``direction`` says whether higher values raise the score.
+    ``gain`` is the column's fraction of the total tree gain. ``permutation`` is how much worse the
+    metric gets when its values are shuffled. ``shap`` is its mean absolute contribution, and
+    ``direction`` says whether higher values raise the score.
     """
     columns = inputs_of(package)
-    lost = shuffled(package.manifest.answer, runtime, matrix, rows, metric, columns)
-    gained, shap, directions = _of_trees(package, runtime, matrix, columns)
-    parts = zip(feature_names(package), gained, lost, shap, directions, strict=True)
+    losses = shuffled(package.manifest.answer, runtime, matrix, rows, metric, columns)
+    tree_gains, shap, directions = _of_trees(package, runtime, matrix, columns)
+    parts = zip(feature_names(package), tree_gains, losses, shap, directions, strict=True)
     return [
         {"name": name, "gain": gain, "permutation": loss, "shap": effect, "direction": direction}
         for name, gain, loss, effect, direction in parts
@@ -55,32 +55,32 @@ def shuffled(
     metric: str,
     columns: Sequence[slice],
 ) -> Sequence[float | None]:
-    """How much worse the metric becomes if a column's values are shuffled, None if unknown."""
+    """Returns each column's permutation importance, or None if it cannot be measured."""
     formula, random = MEASURES[answer.kind].get(metric), np.random.default_rng(0)
     count = _affordable(runtime, matrix, len(columns))
     unknown = [None] * len(columns)
     if formula is None or not count:
         return unknown
     chosen = _some(rows, count, random)
-    some, outcomes = matrix[chosen], rows.take(chosen)
-    before = formula(Outcomes(outcomes.label, runtime.predict(some), outcomes.group), answer)
+    sample, outcomes = matrix[chosen], rows.take(chosen)
+    before = formula(Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer)
     if before is None:
         return unknown
-    worse: list[float | None] = []
+    importances: list[float | None] = []
     for column in columns:
-        mixed, losses = some.copy(), []
+        permuted, losses = sample.copy(), []
         for _ in range(_SHUFFLES):
-            mixed[:, column] = some[random.permutation(len(some)), column]
+            permuted[:, column] = sample[random.permutation(len(sample)), column]
             after = formula(
-                Outcomes(outcomes.label, runtime.predict(mixed), outcomes.group), answer
+                Outcomes(outcomes.label, runtime.predict(permuted), outcomes.group), answer
             )
             losses.append(before - (after or 0.0) if metric in RISING else (after or 0.0) - before)
-        worse.append(float(np.mean(losses)))
-    return worse
+        importances.append(float(np.mean(losses)))
+    return importances
 
 
 def _some(rows: Outcomes, count: int, random: np.random.Generator) -> Any:
-    """The places of some rows; those of a ranking with all others of their group."""
+    """Returns the indexes of a random sample of rows, keeping ranking groups together."""
     total = len(rows.label)
     if rows.group is None:
         return np.sort(random.permutation(total)[:count])
@@ -89,7 +89,7 @@ def _some(rows: Outcomes, count: int, random: np.random.Generator) -> Any:
 
 
 def _affordable(runtime: Runtime, matrix: Matrix, columns: int) -> int:
-    """How many rows can be scored again for each column; 0 if they would say nothing."""
+    """Returns the sample size that fits the time budget, or 0 if it is too small to be useful."""
     sample = matrix[:_LEAST_ROWS]
     started = time.perf_counter()
     runtime.predict(sample)
@@ -101,28 +101,28 @@ def _affordable(runtime: Runtime, matrix: Matrix, columns: int) -> int:
 def _of_trees(
     package: Package, runtime: Runtime, matrix: Matrix, columns: Sequence[slice]
 ) -> tuple[Sequence[float | None], Sequence[float | None], Sequence[str]]:
-    """Gains, SHAP values and directions, which only trees have in a reasonable time."""
-    gained = gains(package, matrix.shape[1])
-    if gained is None:
+    """Returns gains, SHAP values and directions, which are only fast enough for tree models."""
+    tree_gains = gains(package, matrix.shape[1])
+    if tree_gains is None:
         return [None] * len(columns), [None] * len(columns), [""] * len(columns)
-    some = matrix[np.unique(np.linspace(0, len(matrix) - 1, _SHAP_ROWS).astype(int))]
-    values = contributions(package, runtime, some).values
+    sample = matrix[np.unique(np.linspace(0, len(matrix) - 1, _SHAP_ROWS).astype(int))]
+    values = contributions(package, runtime, sample).values
     shap = np.abs(values).mean(axis=(0, 1))
-    ways = [
-        _direction(some[:, place], values[:, 0, k])
+    directions = [
+        _direction(sample[:, span], values[:, 0, k])
         if values.shape[1] == 1 and column.length is None and column.categories is None
         else ""
-        for k, (place, column) in enumerate(zip(columns, package.manifest.columns, strict=True))
+        for k, (span, column) in enumerate(zip(columns, package.manifest.columns, strict=True))
     ]
-    return [float(gained[place].sum()) for place in columns], shap.tolist(), ways
+    return [float(tree_gains[span].sum()) for span in columns], shap.tolist(), directions
 
 
 def _direction(values: Matrix, effects: Floats) -> str:
     column = values[:, 0].astype(np.float64)
-    known = ~np.isnan(column)
-    if not known.any() or np.ptp(column[known]) == 0 or np.ptp(effects[known]) == 0:
+    is_present = ~np.isnan(column)
+    if not is_present.any() or np.ptp(column[is_present]) == 0 or np.ptp(effects[is_present]) == 0:
         return ""
-    together = float(np.corrcoef(column[known], effects[known])[0, 1])
-    if abs(together) < _CLEAR:
+    correlation = float(np.corrcoef(column[is_present], effects[is_present])[0, 1])
+    if abs(correlation) < _CLEAR:
         return "mixed"
-    return "raises" if together > 0 else "lowers"
+    return "raises" if correlation > 0 else "lowers"

@@ -1,4 +1,4 @@
-"""Gallery, the model registry: all model versions, their lineage, and the aliases in use."""
+"""The model registry: model versions, their lineage and their aliases."""
 
 from tondo.training.gallery.audit import AuditEntry
 from tondo.training.gallery.history import alias_at, aliases_of, reasons_to_keep
@@ -18,7 +18,7 @@ from tondo.training.gallery.search import Condition, Search, having
 from tondo.training.gallery.sql import MemoryGallery, SqlGallery
 
 SqliteGallery = SqlGallery
-"""The name that it had when SQLite was its only database."""
+"""The former name of ``SqlGallery``, from when it only supported SQLite."""
 
 __all__ = [
     "AliasMove",

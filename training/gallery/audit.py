@@ -1,4 +1,4 @@
-"""The hash chain of the registry's append-only audit log, and what it says of the registry."""
+"""The model registry's append-only, hash-chained audit log."""
 
 from __future__ import annotations
 
@@ -40,19 +40,19 @@ def next_entry(
     subject: str,
     data: Mapping[str, Any],
 ) -> AuditEntry:
-    """The entry that follows ``last``."""
+    """Creates the audit entry that follows ``last``."""
     position, previous = (last.position + 1, last.hash) if last else (1, GENESIS)
-    seal = _hash(previous, position, at, actor, action, subject, data)
-    return AuditEntry(position, at, actor, action, subject, data, previous, seal)
+    digest = _hash(previous, position, at, actor, action, subject, data)
+    return AuditEntry(position, at, actor, action, subject, data, previous, digest)
 
 
 def verify_chain(entries: Iterable[AuditEntry]) -> int:
-    """Counts the entries. Raises DamagedData at the first that was changed or removed."""
+    """Verifies and counts the entries. Raises DamagedData if any was modified or removed."""
     position, previous = 0, GENESIS
     for e in entries:
         position += 1
-        seal = _hash(previous, position, e.at, e.actor, e.action, e.subject, e.data)
-        if (e.position, e.previous, e.hash) != (position, previous, seal):
+        digest = _hash(previous, position, e.at, e.actor, e.action, e.subject, e.data)
+        if (e.position, e.previous, e.hash) != (position, previous, digest):
             raise DamagedData(
                 f"the audit log was changed at entry {position}",
                 "Compare it with a backup. The entries before this one are intact.",
@@ -67,7 +67,7 @@ def _hash(previous: str, *parts: Any) -> str:
 
 
 def recorded_state(entries: Iterable[AuditEntry]) -> dict[tuple[str, Any], Any]:
-    """What the registry must contain after these entries, by kind and name."""
+    """Replays audit entries and returns the expected registry state, keyed by kind and name."""
     state: dict[tuple[str, Any], Any] = {}
     for entry in entries:
         subject, data = entry.subject, entry.data

@@ -1,4 +1,4 @@
-"""The port to the database of a store: a SQLite file or a PostgreSQL schema."""
+"""The interface to a store's database: a SQLite file or a PostgreSQL schema."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class DialectSql(TypedDict):
 
 
 class Rows(Protocol):
-    """The result of a statement, as ``sqlite3.Cursor`` has it."""
+    """The result of a SQL statement, with the interface of ``sqlite3.Cursor``."""
 
     @property
     def description(self) -> Any:
@@ -37,7 +37,7 @@ class Rows(Protocol):
         ...
 
     def fetchall(self) -> list[Any]:
-        """All other rows."""
+        """Returns all remaining rows."""
         ...
 
 
@@ -77,7 +77,7 @@ class Connection(Protocol):
         ...
 
     def close(self) -> None:
-        """Ends the connection; a writer releases its lock."""
+        """Closes the connection, and releases the writer lock if it is held."""
         ...
 
 
@@ -85,38 +85,38 @@ Upgrade = Callable[[Connection], object]
 
 
 class Database(Protocol):
-    """Where one store keeps its tables. ``schema`` is a script that creates those that lack."""
+    """A store's database. ``schema`` is a script that creates any missing tables."""
 
     def exists(self) -> bool:
-        """Whether anything was ever written."""
+        """Returns whether the database has been created."""
         ...
 
     def reader(self, schema: DialectSql) -> Connection:
-        """A connection that only reads; it finds empty tables if nothing was ever written."""
+        """Opens a read-only connection, which sees empty tables if the database is missing."""
         ...
 
     def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
-        """The connection of the only writer, after ``upgrade`` in a transaction.
+        """Opens the exclusive write connection, and runs ``upgrade`` in a transaction.
 
-        Raises Conflict with the name of the holder if there is another one.
+        Raises Conflict, naming the lock holder, if another writer is connected.
         """
         ...
 
     def holder(self) -> str:
-        """Who is the only writer; empty if nobody is."""
+        """Returns the name of the current writer, or "" if there is none."""
         ...
 
 
 def copy_store(source: Connection, target: Connection, record: str, tables: Iterable[str]) -> bool:
-    """Copies all rows of a store, whose table ``record`` has the hashes of its changes.
+    """Copies all rows of a store. ``record`` is the name of its audit log table.
 
-    Returns False if they are there already. Raises Conflict if the target has others.
+    Returns False if they were already copied. Raises Conflict if the target has different data.
     """
     latest = f"SELECT hash FROM {record} ORDER BY position DESC LIMIT 1"
-    theirs, ours = source.execute(latest).fetchone(), target.execute(latest).fetchone()
-    if ours is not None and ours != theirs:
-        raise Conflict("the database has other content already", "Use an empty database.")
-    if ours is not None:
+    source_hash, target_hash = source.execute(latest).fetchone(), target.execute(latest).fetchone()
+    if target_hash is not None and target_hash != source_hash:
+        raise Conflict("the database already contains different data", "Use an empty database.")
+    if target_hash is not None:
         return False
     for table in (record, *tables):
         rows = source.execute(f"SELECT * FROM {table}").fetchall()

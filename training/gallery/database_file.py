@@ -15,9 +15,9 @@ from tondo.training.gallery.lock import WriterLock
 _PATIENCE_S = 10.0
 
 
-def database_at(place: Path | Database) -> Database:
-    """The database at a place, where a path is that of a SQLite file."""
-    return SqliteFile(place) if isinstance(place, Path) else place
+def database_at(location: Path | Database) -> Database:
+    """Returns the SQLite database for a path; a ``Database`` is returned unchanged."""
+    return SqliteFile(location) if isinstance(location, Path) else location
 
 
 class _SqliteConnection(Connection):
@@ -119,7 +119,7 @@ class SqliteFile(Database):
     def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
         lock = WriterLock(self.path.with_suffix(".lock"), who)
         try:
-            db = self._opened(schema)
+            db = self._connect(schema)
             with db.transaction():
                 upgrade(db)
         except BaseException:
@@ -132,7 +132,7 @@ class SqliteFile(Database):
         lock = self.path.with_suffix(".lock")
         return lock.read_text().strip() if lock.exists() else ""
 
-    def _opened(self, schema: DialectSql) -> _SqliteConnection:
+    def _connect(self, schema: DialectSql) -> _SqliteConnection:
         db = _SqliteConnection(self.path.absolute().as_uri())
         db.execute("PRAGMA journal_mode = WAL")
         db.execute("PRAGMA synchronous = FULL")
@@ -141,7 +141,7 @@ class SqliteFile(Database):
 
 
 def empty_tables(schema: DialectSql) -> Connection:
-    """What a reader finds before anything was written."""
+    """Returns a connection to an empty in-memory database with the given schema."""
     db = _SqliteConnection(":memory:")
     db.driver.executescript(schema["sqlite"])
     return db

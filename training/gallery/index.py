@@ -1,4 +1,4 @@
-"""The search index of the registry: what is known about each version, by value."""
+"""The model registry's search index of version attributes."""
 
 from __future__ import annotations
 
@@ -18,33 +18,33 @@ from tondo.training.gallery.search import (
 )
 
 _FEW = 1_000
-"""So many versions are collected and sorted; more are read in order until a page is full."""
+"""Fewer matches than this are collected and sorted; more are scanned in order to fill a page."""
 _ID = "SELECT id FROM entries WHERE family = $1 AND version = $2"
 
 
 def enter(db: Connection, version: ModelVersion, aliases: Iterable[str]) -> None:
-    """Makes a version findable by everything that is known about it now."""
-    known = db.execute(_ID, (version.family, version.version)).fetchone()
-    if known is None:
+    """Indexes a version, replacing any existing index entries."""
+    row = db.execute(_ID, (version.family, version.version)).fetchone()
+    if row is None:
         add(db, [version], aliases)
         return
-    db.execute("DELETE FROM facts WHERE id = $1", known)
-    _add_facts(db, [(*known, version)], aliases)
+    db.execute("DELETE FROM facts WHERE id = $1", row)
+    _add_facts(db, [(*row, version)], aliases)
 
 
 def add(db: Connection, versions: Sequence[ModelVersion], aliases: Iterable[str] = ()) -> None:
-    """Makes new versions findable."""
+    """Adds new versions to the search index."""
     last = db.execute("SELECT max(id) FROM entries").fetchone()[0] or 0
-    known = list(enumerate(versions, last + 1))
-    rows = [(id, version.family, version.version) for id, version in known]
+    entries = list(enumerate(versions, last + 1))
+    rows = [(id, version.family, version.version) for id, version in entries]
     db.executemany("INSERT INTO entries VALUES ($1, $2, $3)", rows)
-    _add_facts(db, known, aliases)
+    _add_facts(db, entries, aliases)
 
 
 def _add_facts(
-    db: Connection, known: Iterable[tuple[int, ModelVersion]], aliases: Iterable[str]
+    db: Connection, entries: Iterable[tuple[int, ModelVersion]], aliases: Iterable[str]
 ) -> None:
-    rows = [(name, v, id) for id, version in known for name, v in facts_of(version, aliases)]
+    rows = [(name, v, id) for id, version in entries for name, v in facts_of(version, aliases)]
     db.executemany(f"INSERT INTO facts VALUES ($1, {_sortable('$2')}, $3)", rows)
 
 
@@ -58,7 +58,7 @@ def _sortable(expression: str) -> str:
 
 
 def find(db: Connection, search: Search) -> list[tuple[str, int]]:
-    """The families and numbers of the versions that a search finds, in its order."""
+    """Returns the family and number of each matching version, in sort order."""
     # Ids are in the order of creation, and so are the facts with the same name and value.
     is_by_age = search.sort == "created" and all(c.name != "created" for c in search.conditions)
     keys = ["s.id"] if is_by_age else ["s.value", "s.id"]
@@ -79,22 +79,22 @@ def find(db: Connection, search: Search) -> list[tuple[str, int]]:
 def _candidates(
     db: Connection, search: Search, is_by_age: bool, params: Parameters
 ) -> tuple[str, list[str]]:
-    """The shortest list ``s`` with all matches, and what restricts it."""
+    """Returns the most selective SQL source ``s`` that contains all matches, and its filters."""
     sizes = [(_count(db, each), each.sign != "=", i) for i, each in enumerate(search.conditions)]
-    count, is_range, place = min(sizes, default=(_FEW, True, 0))
+    count, is_range, best = min(sizes, default=(_FEW, True, 0))
     if is_by_age and not is_range:
-        return "facts s", [_compared(search.conditions[place], params, "s.")]
-    everything = "entries s" if is_by_age else "facts s"
+        return "facts s", [_compared(search.conditions[best], params, "s.")]
+    table = "entries s" if is_by_age else "facts s"
     sorted_by = [] if is_by_age else [f"s.name = {params.bind(search.sort)}"]
-    if count >= _FEW or search.conditions[place].name == search.sort:
-        return everything, sorted_by
-    chosen = _compared(search.conditions[place], params)
-    few = f"(SELECT DISTINCT id FROM facts WHERE {chosen}) few"
-    return f"{few} CROSS JOIN {everything}", ["s.id = few.id", *sorted_by]
+    if count >= _FEW or search.conditions[best].name == search.sort:
+        return table, sorted_by
+    predicate = _compared(search.conditions[best], params)
+    subquery = f"(SELECT DISTINCT id FROM facts WHERE {predicate}) few"
+    return f"{subquery} CROSS JOIN {table}", ["s.id = few.id", *sorted_by]
 
 
 def names(db: Connection) -> list[str]:
-    """Every name by which a version can be found."""
+    """Returns the names of all searchable attributes."""
     query = """WITH RECURSIVE names (name) AS (
         SELECT min(name) FROM facts
         UNION ALL SELECT (SELECT min(name) FROM facts WHERE name > names.name) FROM names
@@ -104,21 +104,21 @@ def names(db: Connection) -> list[str]:
 
 
 def _count(db: Connection, condition: Condition) -> int:
-    """How many facts satisfy a condition, at most ``_FEW``; that, too, if counting takes long."""
+    """Counts the facts that match a condition, up to a cap. Slow conditions return the cap."""
     if condition.sign in ("!=", "~"):
         return _FEW
     params = Parameters()
-    chosen = _compared(condition, params)
-    query = f"SELECT count(*) FROM (SELECT 1 FROM facts WHERE {chosen} LIMIT {_FEW}) few"
+    predicate = _compared(condition, params)
+    query = f"SELECT count(*) FROM (SELECT 1 FROM facts WHERE {predicate} LIMIT {_FEW}) few"
     return int(db.execute(query, params.values).fetchone()[0])
 
 
 def _test(condition: Condition, search: Search, params: Parameters) -> str:
-    """Whether the version of a fact ``s``, which has the value to sort by, matches."""
+    """Returns the SQL predicate for a condition, where row ``s`` holds the sort value."""
     if condition.name == search.sort:
         return _compared(condition, params, "s.")
-    chosen = _compared(condition, params)
-    test = f"EXISTS (SELECT 1 FROM facts WHERE id = s.id AND {chosen})"
+    predicate = _compared(condition, params)
+    test = f"EXISTS (SELECT 1 FROM facts WHERE id = s.id AND {predicate})"
     if condition.sign != "!=":
         return test
     equal = _test(replace(condition, sign="="), search, params)
@@ -126,7 +126,7 @@ def _test(condition: Condition, search: Search, params: Parameters) -> str:
 
 
 def _compared(condition: Condition, params: Parameters, of: str = "") -> str:
-    """The comparison of a fact. Texts, of which ``''`` is the first, are sorted after numbers."""
+    """Returns the SQL comparison for a fact. Strings, starting with ``''``, sort after numbers."""
     name, sign, value = params.bind(condition.name), condition.sign, comparable(condition.value)
     if sign == "~":
         part = params.bind(str(condition.value).lower())
@@ -138,7 +138,7 @@ def _compared(condition: Condition, params: Parameters, of: str = "") -> str:
 
 
 def _after(db: Connection, search: Search, keys: list[str], params: Parameters) -> str:
-    """Whether a fact ``s`` comes after that of the last version of the page before."""
+    """Returns the SQL predicate for the rows that follow the previous page."""
     query = f"SELECT {', '.join(keys)} FROM facts s WHERE id = ({_ID}) AND name = $3"
     last = db.execute(query, (*(search.after or ()), search.sort)).fetchone()
     if last is None:

@@ -13,7 +13,7 @@ from tondo.features.errors import Conflict
 class WriterLock:
     """A lock that is held until ``release`` or the end of the process, crashes included.
 
-    Raises Conflict with the name of the holder if it is already held, also by this process.
+    Raises Conflict with the name of the holder if it is already held, even by this process.
     """
 
     def __init__(self, path: Path, who: str) -> None:
@@ -22,18 +22,18 @@ class WriterLock:
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
-            raise self._taken(path) from None
+            raise self._conflict_error(path) from None
         self._file.truncate(0)
         self._file.write(f"{who} (process {os.getpid()})")
         self._file.flush()
 
-    def _taken(self, path: Path) -> Conflict:
+    def _conflict_error(self, path: Path) -> Conflict:
         self._file.seek(0)
         holder = self._file.read().strip() or "another process"
         self._file.close()
         return Conflict(
             f"{path.parent} is in use by {holder}",
-            "Wait until it ends. While the platform is up (tondo up), commands share a writer.",
+            "Wait until it exits. While the platform is up (tondo up), commands share a writer.",
         )
 
     def release(self) -> None:

@@ -14,7 +14,7 @@ _DIGEST = re.compile(r"[0-9a-f]{64}")
 _FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)*")
 _ALIAS = re.compile(r"[a-z][a-z0-9_-]*")
 _DIGITS = 18
-"""The longest number of a version, which fits into 64 bits."""
+"""The maximum number of digits in a version number, so that it fits in 64 bits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,16 +83,16 @@ class ModelVersion:
 
     @property
     def name(self) -> str:
-        """``family:version``."""
+        """The version's full name, ``family:version``."""
         return f"{self.family}:{self.version}"
 
     @property
     def target(self) -> str:
-        """The definition of the label that it learned, as text; "" for earlier releases."""
+        """The definition of the training label as a string; "" if an older release created it."""
         return str(self.inputs.get("label", ""))
 
     def package(self, part: str = "") -> str:
-        """The address of the package, or of one of its parts, such as ``item`` of two towers."""
+        """Returns the address of the package, or of a part such as the ``item`` tower."""
         return f"{self.digest}/{part}" if part else self.digest
 
     def metric(self, name: str, split: str = "test", segment: str = "") -> float | None:
@@ -123,8 +123,8 @@ def check_whole(version: ModelVersion) -> None:
     """Raises Conflict for a version whose package was pruned."""
     if version.pruned_at is not None:
         raise Conflict(
-            f"the package of {version.name} was pruned; only its record is left",
-            f"Take another version, or train it again: tondo models rebuild {version.name}",
+            f"the package of {version.name} was pruned; only its metadata remains",
+            f"Use another version, or rebuild this one: tondo models rebuild {version.name}",
         )
 
 
@@ -135,7 +135,7 @@ def check_draft(draft: ModelVersion) -> None:
             f"{draft.name} already has a number", "Leave version at 0; the registry sets it."
         )
     if draft.labels or draft.pruned_at is not None:
-        raise BadInput("a draft has no labels yet", "Label the version once it is registered.")
+        raise BadInput("a draft cannot have labels", "Label the version once it is registered.")
     if not _FAMILY.fullmatch(draft.family):
         raise BadInput(
             f"{draft.family!r} is not a valid model family", "Use project.problem in lower case."
@@ -143,7 +143,7 @@ def check_draft(draft: ModelVersion) -> None:
     if not _DIGEST.fullmatch(draft.digest):
         raise BadInput(
             f"{draft.family}: {draft.digest!r} is not a package digest",
-            "Store the package first, and give its SHA-256 digest.",
+            "Store the package first, then pass its SHA-256 digest.",
         )
 
 
@@ -157,48 +157,48 @@ def check_alias(alias: str) -> None:
 
 
 def read_reference(text: str) -> tuple[str, int | str | None]:
-    """The family, and the number or alias if there is one. Raises BadInput for invalid text."""
+    """Parses a model reference into a family and an optional number or alias. Raises BadInput."""
     family, at, alias = text.partition("@")
     if at and family and alias:
         return family, alias
     family, colon, number = text.partition(":")
     if not family or at or (colon and not (number.isdecimal() and len(number) <= _DIGITS)):
         raise BadInput(
-            f"{text!r} does not name a model version",
+            f"{text!r} is not a valid model reference",
             "Write FAMILY, FAMILY:VERSION or FAMILY@ALIAS, e.g. flights.arrival_delay@champion.",
         )
     return family, int(number) if colon else None
 
 
-def to_data(thing: ModelVersion | AliasMove) -> dict[str, Any]:
-    """JSON data, which ``from_data`` or ``move_from_data`` converts back."""
-    data = _fields(thing)
-    if isinstance(thing, ModelVersion):
-        data["metrics"] = [_fields(metric) for metric in thing.metrics]
-        parents = list(thing.lineage.parents)
-        data["lineage"] = {**_fields(thing.lineage), "parents": parents}
+def to_data(record: ModelVersion | AliasMove) -> dict[str, Any]:
+    """Serializes a version or alias move for ``from_data`` or ``move_from_data``."""
+    data = _fields(record)
+    if isinstance(record, ModelVersion):
+        data["metrics"] = [_fields(metric) for metric in record.metrics]
+        parents = list(record.lineage.parents)
+        data["lineage"] = {**_fields(record.lineage), "parents": parents}
     return data
 
 
-def _fields(thing: ModelVersion | AliasMove | Lineage | Metric) -> dict[str, Any]:
-    """Not ``asdict``, whose deep copies take milliseconds."""
-    return {name: getattr(thing, name) for name in thing.__slots__}
+def _fields(record: ModelVersion | AliasMove | Lineage | Metric) -> dict[str, Any]:
+    """Returns a shallow dict of fields; the deep copies in ``asdict`` take milliseconds."""
+    return {name: getattr(record, name) for name in record.__slots__}
 
 
 def from_data(data: Mapping[str, Any]) -> ModelVersion:
-    """The version that ``to_data`` wrote; raises DamagedData for anything else."""
+    """Deserializes a model version. Raises DamagedData if the data is invalid."""
     try:
         metrics = tuple(Metric(**metric) for metric in data["metrics"])
         parents = tuple(data["lineage"]["parents"])
         lineage = Lineage(**{**data["lineage"], "parents": parents})
         return ModelVersion(**{**data, "metrics": metrics, "lineage": lineage})
     except (KeyError, TypeError) as error:
-        raise DamagedData(f"this is not a stored model version: {error}") from error
+        raise DamagedData(f"invalid stored model version: {error}") from error
 
 
 def move_from_data(data: Mapping[str, Any]) -> AliasMove:
-    """The alias move that ``to_data`` wrote; raises DamagedData for anything else."""
+    """Deserializes an alias move. Raises DamagedData if the data is invalid."""
     try:
         return AliasMove(**{field.name: data[field.name] for field in fields(AliasMove)})
     except (KeyError, TypeError) as error:
-        raise DamagedData(f"this is not a stored alias move: {error}") from error
+        raise DamagedData(f"invalid stored alias move: {error}") from error

@@ -25,7 +25,7 @@ class Gallery(Protocol):
         ...
 
     def get(self, family: str, reference: int | str) -> ModelVersion:
-        """The version with that number or alias. Raises NotFound if there is none."""
+        """Returns a version by number or alias. Raises NotFound if it does not exist."""
         ...
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
@@ -37,7 +37,7 @@ class Gallery(Protocol):
         ...
 
     def search(self, search: Search) -> tuple[ModelVersion, ...]:
-        """A page of the versions that a search finds. Raises BadInput for a name that none has."""
+        """Returns a page of matching versions. Raises BadInput for an unknown attribute."""
         ...
 
     def label(
@@ -50,14 +50,15 @@ class Gallery(Protocol):
         ...
 
     def prune(self, versions: Iterable[tuple[str, int]], *, actor: str = "") -> None:
-        """Marks versions, all or none, before their packages are deleted. Repeating it is harmless.
+        """Atomically marks versions as pruned, before their packages are deleted. Idempotent.
 
-        Raises Conflict if an alias names one of them. From then on, no alias can.
+        Raises Conflict if an alias points to any of them. A pruned version cannot be given an
+        alias.
         """
         ...
 
     def restore(self, family: str, version: int, *, actor: str = "") -> None:
-        """Removes the mark of a version whose package is stored again."""
+        """Clears a version's pruned flag after its package has been stored again."""
         ...
 
     def move_alias(
@@ -70,10 +71,11 @@ class Gallery(Protocol):
         actor: str = "",
         reason: str = "",
     ) -> AliasMove:
-        """Moves an alias to version ``to`` if it names ``expect`` now (compare-and-set).
+        """Moves an alias to version ``to`` if it points to ``expect`` (compare-and-set).
 
         ``expect=None`` means that the alias does not exist yet; ``to=None`` removes it. Raises
-        Conflict if it names another version or ``to`` was pruned, NotFound if that does not exist.
+        Conflict if it points to another version or ``to`` was pruned, and NotFound if ``to`` does
+        not exist.
         """
         ...
 
@@ -86,7 +88,7 @@ class Audit(Protocol):
     """The append-only log of all changes to the registry."""
 
     def entries(self, after: int = 0, limit: int | None = None) -> tuple[AuditEntry, ...]:
-        """The entries behind position ``after``, oldest first, and at most ``limit``."""
+        """Returns up to ``limit`` entries after position ``after``, oldest first."""
         ...
 
     def position(self) -> int:

@@ -1,4 +1,4 @@
-"""Searches for versions by everything that is known about them."""
+"""Searches model versions by metrics, parameters, labels and lineage."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tondo.training.gallery.model_version import ModelVersion
 
 Value = str | int | float
 Fact = tuple[str, Value]
-"""The name and the value of something that is known about a version."""
+"""The name and value of a version's searchable attribute."""
 MANY = frozenset({"alias", "fingerprint", "parent", "snapshot", "table", "view"})
-"""Names with several values for one version."""
+"""The attributes that can have multiple values per version."""
 FIELDS = MANY | {
     *("code", "commit", "created", "description", "digest", "dirty", "expires", "family"),
     *("framework", "metric", "owner", "pruned", "run", "runtime", "service", "set", "version"),
 }
-"""Names that every version can have, which are not metrics, parameters or labels."""
+"""The built-in attributes, as opposed to metrics, parameters and labels."""
 COMPARISONS = ("<", "<=", ">", ">=")
 _FIRST = frozenset("-0123456789")
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?(e[+-]?[0-9]+)?")
@@ -28,10 +28,10 @@ _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?(e[+-]?[0-9]+)?")
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """``auc > 0.7``: a name, one of ``= != < <= > >= ~`` (contains), and a value.
+    """A search filter such as ``auc > 0.7``, using ``= != < <= > >=`` or ``~`` (contains).
 
-    Texts are compared in lower case, and numbers as numbers even if they are text. A version
-    without such a value does not match. One with several matches ``!=`` if all of them differ.
+    Strings are compared case-insensitively, and numeric strings as numbers. A version without the
+    attribute does not match. A multi-valued attribute matches ``!=`` if all of its values differ.
     """
 
     name: str
@@ -41,9 +41,10 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """The versions for which all conditions hold, sorted by a value; those without it are left out.
+    """A query for the versions that match all conditions, newest first by default.
 
-    By default the newest come first. ``after`` is the last version of the page before.
+    Versions without the ``sort`` attribute are omitted. ``after`` is the last version on the
+    previous page.
     """
 
     conditions: tuple[Condition, ...] = ()
@@ -54,49 +55,49 @@ class Search:
 
 
 def having(name: str, value: Value) -> Search:
-    """A search for all versions with a value."""
+    """Returns a search for the versions whose attribute ``name`` equals ``value``."""
     return Search((Condition(name, "=", value),))
 
 
 def facts_of(version: ModelVersion, aliases: Iterable[str]) -> set[Fact]:
-    """Everything that a version can be found by; metrics are those of all test rows."""
-    line = version.lineage
-    single = {
-        **line.parameters,
+    """Returns a version's searchable attributes, with metrics from the whole test split."""
+    lineage = version.lineage
+    single_valued = {
+        **lineage.parameters,
         **version.labels,
         **{m.name: m.value for m in version.metrics if (m.split, m.segment) == ("test", "")},
-        "code": line.code_digest,
-        "commit": line.commit,
+        "code": lineage.code_digest,
+        "commit": lineage.commit,
         "created": version.created_at,
         "description": version.description,
         "digest": version.digest,
-        "dirty": line.dirty,
+        "dirty": lineage.dirty,
         "expires": version.expires_at,
         "family": version.family,
         "framework": version.framework,
         "metric": version.primary_metric,
         "owner": version.owner,
         "pruned": version.pruned_at is not None,
-        "run": line.run_id,
+        "run": lineage.run_id,
         "runtime": version.runtime,
         "service": version.service,
-        "set": line.training_set,
+        "set": lineage.training_set,
         "version": version.version,
     }
-    several = [
+    multi_valued = [
         *(("alias", alias) for alias in aliases),
-        *(("fingerprint", fingerprint) for fingerprint in line.features.values()),
-        *(("parent", f"{version.family}:{parent}") for parent in line.parents),
-        *(("snapshot", f"{table}@{snapshot}") for table, snapshot in line.snapshots.items()),
-        *(("table", table) for table in line.snapshots),
-        *(("view", view) for view in line.features),
+        *(("fingerprint", fingerprint) for fingerprint in lineage.features.values()),
+        *(("parent", f"{version.family}:{parent}") for parent in lineage.parents),
+        *(("snapshot", f"{table}@{snapshot}") for table, snapshot in lineage.snapshots.items()),
+        *(("table", table) for table in lineage.snapshots),
+        *(("view", view) for view in lineage.features),
     ]
-    pairs = ((name, value) for name, value in single.items() if name not in MANY)
-    return {(name, comparable(v)) for name, v in (*pairs, *several) if _is_known(v)}
+    pairs = ((name, value) for name, value in single_valued.items() if name not in MANY)
+    return {(name, comparable(v)) for name, v in (*pairs, *multi_valued) if _is_known(v)}
 
 
 def comparable(value: object) -> Value:
-    """A value as it is compared: a number if it reads as one, else text in lower case."""
+    """Normalizes a value for comparison: a number if possible, else a lower-case string."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         return value if abs(value) < 2**63 else float(value)
     text = str(value).lower()
@@ -110,10 +111,12 @@ def _is_known(value: object) -> bool:
 
 
 def check_search(search: Search) -> None:
-    """Raises BadInput for a sign that does not exist, or if versions cannot be sorted so."""
+    """Raises BadInput for an unknown operator or a multi-valued sort attribute."""
     for condition in search.conditions:
         if condition.sign not in (*COMPARISONS, "=", "!=", "~"):
-            raise BadInput(f"{condition.sign!r} does not compare values", "Use = != < <= > >= ~.")
+            raise BadInput(
+                f"{condition.sign!r} is not a comparison operator", "Use = != < <= > >= ~."
+            )
     if search.sort in MANY:
         raise BadInput(
             f"versions cannot be sorted by {search.sort}: each can have several",
@@ -121,17 +124,17 @@ def check_search(search: Search) -> None:
         )
 
 
-def check_names(search: Search, known: Iterable[str]) -> None:
-    """Raises BadInput for a name that no version has; ``known`` are those that some have."""
-    names = {*known, *FIELDS}
+def check_names(search: Search, indexed_names: Iterable[str]) -> None:
+    """Raises BadInput if a search uses an attribute that no version has."""
+    names = {*indexed_names, *FIELDS}
     for name in (search.sort, *(condition.name for condition in search.conditions)):
         if name not in names:
             raise BadInput(f"no version has {name!r}", did_you_mean(name, names, "names"))
 
 
 def lacks_page(search: Search) -> BadInput:
-    """The error for a page after a version that is not among those that are sorted."""
+    """Returns the error for an ``after`` version that is not in the sorted results."""
     family, version = search.after or ("", 0)
     return BadInput(
-        f"there is no page after {family}:{version}", "Give the last version of the page before."
+        f"no page found after {family}:{version}", "Pass the last version of the previous page."
     )

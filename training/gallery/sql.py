@@ -51,7 +51,7 @@ _MOVES = "SELECT family, alias, target, previous, at, actor, reason FROM alias_m
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
-    """A draft, and its version once that is on disk."""
+    """A queued draft, with a future that resolves once its version is committed."""
 
     draft: ModelVersion
     version: Future[ModelVersion]
@@ -59,7 +59,7 @@ class _Waiting:
 
 @dataclass(frozen=True, slots=True)
 class _Change:
-    """What the audit tells of a change."""
+    """A change to record in the audit log."""
 
     at: int
     actor: str
@@ -69,10 +69,10 @@ class _Change:
 
 
 class SqlGallery(Gallery, Audit):
-    """The registry in a database. Thread-safe.
+    """A thread-safe model registry backed by a SQL database.
 
-    ``path`` is that of a SQLite file, or a database. Only one process can write; others get
-    Conflict. With ``read_only`` any process can open an existing registry, also beside a writer.
+    ``path`` is a SQLite file or a ``Database``. Only one process can write; others get Conflict.
+    With ``read_only``, any process can open an existing registry, even while a writer is connected.
     Close it after use, or use it in a ``with`` statement.
     """
 
@@ -85,11 +85,11 @@ class SqlGallery(Gallery, Audit):
         read_only: bool = False,
     ) -> None:
         self._clock = clock
-        self._place = database_at(path)
+        self._database = database_at(path)
         self._mutex = threading.RLock()
         self._waiting = deque[_Waiting]()
         with self._errors():
-            self._db = self._reader() if read_only else self._place.writer(SCHEMA, who, _upgrade)
+            self._db = self._reader() if read_only else self._database.writer(SCHEMA, who, _upgrade)
             self._is_indexed = _has_index(self._db)
 
     def __enter__(self) -> SqlGallery:
@@ -99,25 +99,25 @@ class SqlGallery(Gallery, Audit):
         self.close()
 
     def close(self) -> None:
-        """Closes the connection; a writer lets others write."""
+        """Closes the connection, and releases the writer lock if it is held."""
         with self._mutex:
             self._db.close()
 
     def _reader(self) -> Connection:
-        if not self._place.exists():
-            what = f"there is no model registry at {self._place}"
-            raise NotFound(what, "Train a model: tondo train MODEL.")
-        db = self._place.reader(SCHEMA)
+        if not self._database.exists():
+            message = f"model registry not found at {self._database}"
+            raise NotFound(message, "Train a model: tondo train MODEL.")
+        db = self._database.reader(SCHEMA)
         if not _has_index(db):
             create_format_2_tables(db, read_only=True)
         return db
 
     def create(self, draft: ModelVersion) -> ModelVersion:
-        """Registers a draft. Concurrent drafts share the wait for the disk."""
+        """Registers a draft. Concurrent calls are batched into one commit."""
         check_draft(draft)
         waiting = _Waiting(draft, Future())
         self._waiting.append(waiting)
-        with self._mutex:  # whoever gets it registers the drafts that came meanwhile
+        with self._mutex:  # the thread that holds the lock registers all queued drafts
             if not waiting.version.done():
                 self._create_all([self._waiting.popleft() for _ in range(len(self._waiting))])
         return waiting.version.result()
@@ -126,20 +126,20 @@ class SqlGallery(Gallery, Audit):
         """Registers drafts in one transaction; if that fails, each in its own."""
         try:
             with self._transaction():
-                versions = self._register([each.draft for each in drafts])
+                versions = self._register([pending.draft for pending in drafts])
         except BaseException as error:
             if len(drafts) > 1 and isinstance(error, Exception):
-                for each in drafts:
-                    self._create_all([each])
+                for pending in drafts:
+                    self._create_all([pending])
                 return
-            for each in drafts:
-                each.version.set_exception(error)
+            for pending in drafts:
+                pending.version.set_exception(error)
             return
-        for each, version in zip(drafts, versions, strict=True):
-            each.version.set_result(version)
+        for pending, version in zip(drafts, versions, strict=True):
+            pending.version.set_result(version)
 
     def _register(self, drafts: Sequence[ModelVersion]) -> list[ModelVersion]:
-        """The versions of drafts, for which each table is read and written once."""
+        """Registers a batch of drafts, reading and writing each table once."""
         numbers, by_run = self._numbers(drafts), self._of_runs(drafts)
         now, versions, new, changes = self._clock.now(), [], [], []
         for draft in drafts:
@@ -183,8 +183,8 @@ class SqlGallery(Gallery, Audit):
         if not runs:
             return {}
         params = Parameters()
-        chosen = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*runs)})"
-        rows = self._db.execute(f"{_VERSIONS} WHERE {chosen} AND run != ''", params.values)
+        where = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*runs)})"
+        rows = self._db.execute(f"{_VERSIONS} WHERE {where} AND run != ''", params.values)
         return {(v.family, v.lineage.run_id): v for v in map(_version, rows)}
 
     def get(self, family: str, reference: int | str) -> ModelVersion:
@@ -194,18 +194,18 @@ class SqlGallery(Gallery, Audit):
                 number = self._alias(family, reference) or 0
             versions = self._read([(family, number)])
             if not versions:
-                raise self._unknown(family, reference)
+                raise self._not_found_error(family, reference)
             return versions[0]
 
     def _read(self, names: Iterable[tuple[str, int | str]]) -> tuple[ModelVersion, ...]:
-        """Those of these versions that exist."""
+        """Reads the given versions, skipping any that do not exist."""
         rows = (self._db.execute(f"{_VERSIONS} {_ONE}", name).fetchone() for name in names)
         return tuple(_version(row) for row in rows if row is not None)
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
-        chosen, values = ("", ()) if family is None else ("WHERE family = $1", (family,))
+        where, values = ("", ()) if family is None else ("WHERE family = $1", (family,))
         with self._reading():
-            rows = self._db.execute(f"{_VERSIONS} {chosen} ORDER BY family, version", values)
+            rows = self._db.execute(f"{_VERSIONS} {where} ORDER BY family, version", values)
             return tuple(map(_version, rows))
 
     def families(self) -> tuple[str, ...]:
@@ -235,7 +235,7 @@ class SqlGallery(Gallery, Audit):
             self._db.execute(f"DELETE FROM labels {_ONE}", (family, version))
             rows = [(family, version, *pair) for pair in after.labels.items()]
             self._db.executemany("INSERT INTO labels VALUES ($1, $2, $3, $4)", rows)
-            self._enter(family, version)
+            self._reindex(family, version)
             data = {"labels": dict(labels)}
             self._record(_Change(self._clock.now(), actor, "label", after.name, data))
             return after
@@ -254,7 +254,7 @@ class SqlGallery(Gallery, Audit):
                     self._db.execute(
                         "INSERT INTO pruned VALUES ($1, $2, $3)", (family, number, now)
                     )
-                    self._enter(family, number)
+                    self._reindex(family, number)
                     data = {"digest": version.digest}
                     self._record(_Change(now, actor, "prune", version.name, data))
 
@@ -263,7 +263,7 @@ class SqlGallery(Gallery, Audit):
             pruned = self.get(family, version)
             if pruned.pruned_at is not None:
                 self._db.execute(f"DELETE FROM pruned {_ONE}", (family, version))
-                self._enter(family, version)
+                self._reindex(family, version)
                 data = {"digest": pruned.digest}
                 self._record(_Change(self._clock.now(), actor, "restore", pruned.name, data))
 
@@ -286,13 +286,13 @@ class SqlGallery(Gallery, Audit):
                 raise Conflict(
                     f"expected {alias} of {family} to be {_shown(expect)}, "
                     f"but it is {_shown(current)}",
-                    "Check which version it names now, and try again: the alias has been moved.",
+                    "The alias has been moved. Check which version it points to, then retry.",
                 )
             move = AliasMove(family, alias, to, current, self._clock.now(), actor, reason)
             self._point(move)
             for number in (current, to):
                 if number is not None:
-                    self._enter(family, number)
+                    self._reindex(family, number)
             data = {"alias": alias, "to": to, "from": current, "reason": reason}
             self._record(_Change(move.at, actor, "move_alias", family, data))
             return move
@@ -325,7 +325,7 @@ class SqlGallery(Gallery, Audit):
         return count
 
     def _state(self) -> dict[tuple[str, Any], Any]:
-        """What ``recorded_state`` says, as it is in the tables."""
+        """Reads the actual registry state, in the same form as ``recorded_state``."""
         state: dict[tuple[str, Any], Any] = {}
         query = f"SELECT family, version, {CONTENT_BYTES[self._db.dialect]} FROM versions"
         for family, number, content in self._db.execute(query):
@@ -338,12 +338,12 @@ class SqlGallery(Gallery, Audit):
             state["pruned", f"{family}:{number}"] = at
         return state
 
-    def _enter(self, family: str, version: int) -> None:
-        """Updates what the version is found by."""
+    def _reindex(self, family: str, version: int) -> None:
+        """Updates a version's entries in the search index."""
         index.enter(self._db, self.get(family, version), self._names_of(family, version))
 
     def _names_of(self, family: str, version: int) -> Sequence[str]:
-        """The aliases that name a version."""
+        """Returns the aliases that point to a version."""
         rows = self._db.execute(f"SELECT alias FROM aliases {_ONE}", (family, version))
         return [alias for (alias,) in rows]
 
@@ -359,7 +359,7 @@ class SqlGallery(Gallery, Audit):
         )
 
     def _record(self, *changes: _Change) -> None:
-        """Adds changes to the audit."""
+        """Appends changes to the audit log."""
         row = self._db.execute(f"{_AUDIT} ORDER BY position DESC LIMIT 1").fetchone()
         last, rows = _entry(row) if row else None, []
         for c in changes:
@@ -376,7 +376,7 @@ class SqlGallery(Gallery, Audit):
         row = self._db.execute(query, (family, alias)).fetchone()
         return int(row[0]) if row else None
 
-    def _unknown(self, family: str, reference: int | str) -> NotFound:
+    def _not_found_error(self, family: str, reference: int | str) -> NotFound:
         query = "SELECT count(*) FROM versions WHERE family = $1"
         (count,) = self._db.execute(query, (family,)).fetchone()
         if count:
@@ -385,9 +385,13 @@ class SqlGallery(Gallery, Audit):
                 f"{family} has no {what}", f"See its {count} version(s) with tondo models list."
             )
         families = self.families()
-        near = difflib.get_close_matches(family, families, 3) or families[:3]
-        hint = f"Did you mean {', '.join(near)}?" if near else "Train a model: tondo train MODEL."
-        return NotFound(f"there is no model family {family!r} in the registry", hint)
+        suggestions = difflib.get_close_matches(family, families, 3) or families[:3]
+        hint = (
+            f"Did you mean {', '.join(suggestions)}?"
+            if suggestions
+            else "Train a model: tondo train MODEL."
+        )
+        return NotFound(f"model family {family!r} not found in the registry", hint)
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
@@ -405,14 +409,14 @@ class SqlGallery(Gallery, Audit):
             yield
         except sqlite3.OperationalError as error:
             raise Unavailable(
-                f"cannot use the model registry at {self._place}: {error}",
+                f"cannot use the model registry at {self._database}: {error}",
                 "Check that the folder is writable and the disk is not full. Nothing was changed.",
             ) from error
         except sqlite3.DatabaseError as error:
             if type(error) is not sqlite3.DatabaseError:
                 raise
             raise DamagedData(
-                f"the model registry at {self._place} is damaged: {error}",
+                f"the model registry at {self._database} is damaged: {error}",
                 "Restore the file from a backup.",
             ) from error
 
@@ -425,27 +429,27 @@ class MemoryGallery(SqlGallery):
 
 
 def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
-    """Copies a registry into an empty database, whole or not at all.
+    """Atomically copies a registry into an empty database.
 
     Raises Conflict if the database has other versions.
     """
 
     def copy(db: Connection) -> None:
         _upgrade(db)
-        if copy_store(theirs, db, "audit", _COPIED):
+        if copy_store(source_db, db, "audit", _COPIED):
             fill_index(db)
 
     who = "the copy of a registry"
-    with SqlGallery(source, clock, who=who), closing(source.reader(SCHEMA)) as theirs:
+    with SqlGallery(source, clock, who=who), closing(source.reader(SCHEMA)) as source_db:
         target.writer(SCHEMA, who, copy).close()
 
 
 _COPIED = ("versions", "aliases", "alias_moves", "labels", "pruned")
-"""The tables beside the record of changes and the index."""
+"""The tables to copy in addition to the audit log. The search index is rebuilt."""
 
 
 def _upgrade(db: Connection) -> None:
-    """Indexes the versions of a database of format 1."""
+    """Upgrades a format 1 database by building its search index."""
     if not _has_index(db):
         create_format_2_tables(db)
         fill_index(db)
@@ -467,12 +471,12 @@ def fill_index(db: Connection) -> None:
 
 
 def _check_labels(names: Iterable[str]) -> None:
-    """Raises BadInput for a name that no label can have."""
+    """Raises BadInput for an invalid or reserved label name."""
     for name in names:
         if name in FIELDS or not _LABEL.fullmatch(name):
             raise BadInput(
-                f"{name!r} cannot be the name of a label",
-                "Use letters, digits, - and _. These have a meaning of their own: "
+                f"{name!r} is not a valid label name",
+                "Use letters, digits, - and _. These names are reserved: "
                 f"{', '.join(sorted(FIELDS))}.",
             )
 
@@ -483,10 +487,10 @@ def _shown(version: int | None) -> str:
 
 def _version(row: tuple[bytes, str, int | None]) -> ModelVersion:
     content, labels, pruned_at = row
-    now = {"labels": orjson.loads(labels), "pruned_at": pruned_at}
-    return from_data({**orjson.loads(content), **now})
+    mutable_fields = {"labels": orjson.loads(labels), "pruned_at": pruned_at}
+    return from_data({**orjson.loads(content), **mutable_fields})
 
 
 def _entry(row: tuple[Any, ...]) -> AuditEntry:
-    position, at, actor, action, subject, data, previous, seal = row
-    return AuditEntry(position, at, actor, action, subject, orjson.loads(data), previous, seal)
+    position, at, actor, action, subject, data, previous, digest = row
+    return AuditEntry(position, at, actor, action, subject, orjson.loads(data), previous, digest)

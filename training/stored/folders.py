@@ -1,8 +1,8 @@
-"""Files and folders by name on object storage, each whole or absent.
+"""Stores named files and folders atomically in object storage.
 
-``NAME/<copy>`` has the files. ``NAME/<copy>.json`` is written last and says that they are whole.
-Every ``put`` makes a copy of its own and then removes the former ones, so that nobody removes what
-another process is storing.
+``NAME/<copy>`` has the files. ``NAME/<copy>.json`` is written last and marks them as complete.
+Every ``put`` creates a new copy and then removes the earlier ones, so that no process deletes an
+upload in progress.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ _WHOLE = ".json"
 
 
 class _Copy(NamedTuple):
-    """A copy of what is stored under a name, and when its last file was written (UTC µs)."""
+    """One upload of a named entry, with the time of its last write (UTC µs)."""
 
     at: int
     name: str
     id: str
-    is_whole: bool = False
+    is_complete: bool = False
 
 
 class StoredFolders:
-    """Files and folders by name. Each node reads them from its own verified copies, ``near``.
+    """Named files and folders in object storage, read through the node's cache, ``near``.
 
     Every method raises Unavailable if the storage fails.
     """
@@ -51,66 +51,66 @@ class StoredFolders:
         """
         digest = tree_digest(source)
         name = name or digest
-        whole = self._near.path(digest, partial(copy_tree, source))
-        files = files_of(whole) if whole.is_dir() else [whole]
+        local = self._near.path(digest, partial(copy_tree, source))
+        files = files_of(local) if local.is_dir() else [local]
         listing = {"digest": digest, "bytes": sum(file.stat().st_size for file in files)}
-        former, id, folder = self._copies(name), secrets.token_hex(8), self._storage.at(name)
-        folder.upload(whole, id)
+        previous, id, folder = self._copies(name), secrets.token_hex(8), self._storage.at(name)
+        folder.upload(local, id)
         folder.write(f"{id}{_WHOLE}", orjson.dumps(listing))
-        self._remove(copy for copy in former if copy.is_whole)
+        self._remove(copy for copy in previous if copy.is_complete)
         return digest
 
     def path(self, name: str, digest: str = "") -> Path:
-        """The verified copy. With its ``digest``, the storage is only asked if there is none yet.
+        """Returns a verified local copy. With ``digest``, a cache hit makes no storage request.
 
-        Raises NotFound, or DamagedData if the storage has something else than what was stored.
+        Raises NotFound, or DamagedData if the content does not match its digest.
         """
         return self._near.path(digest or self.listing(name)["digest"], partial(self._fetch, name))
 
     def listing(self, name: str) -> dict[str, Any]:
-        """The ``digest`` and ``bytes`` of what is stored under a name. Raises NotFound."""
+        """Returns an entry's ``digest`` and size in ``bytes``. Raises NotFound."""
         while True:
             listing = self._storage.at(name).read(f"{self._latest(name).id}{_WHOLE}")
             if listing is not None:  # else it was replaced a moment ago
                 return dict(orjson.loads(listing))
 
     def __contains__(self, name: str) -> bool:
-        return any(copy.is_whole for copy in self._copies(name))
+        return any(copy.is_complete for copy in self._copies(name))
 
     def names(self) -> list[str]:
-        """The names of all that is stored, sorted."""
-        return sorted({copy.name for copy in self._copies() if copy.is_whole})
+        """Returns the names of all entries, sorted."""
+        return sorted({copy.name for copy in self._copies() if copy.is_complete})
 
     def remove(self, name: str, before: int) -> bool:
-        """Removes what was stored before then (UTC µs); returns whether nothing is left of it.
+        """Removes copies older than ``before`` (UTC µs); returns whether the entry is gone.
 
-        Files that a crash left go a day later, because somebody may be storing them.
+        Incomplete copies get an extra day, because they may still be uploading.
         """
-        old = [c for c in self._copies(name) if c.at + (0 if c.is_whole else DAY) < before]
+        old = [c for c in self._copies(name) if c.at + (0 if c.is_complete else DAY) < before]
         self._remove(old)
         return name not in self
 
     def keep_only(self, names: Collection[str]) -> None:
-        """Removes everything else, and what crashes left. Nobody may store anything meanwhile."""
-        self._remove(c for c in self._copies() if not c.is_whole or c.name not in names)
+        """Removes all other entries and incomplete uploads. Unsafe during concurrent writes."""
+        self._remove(c for c in self._copies() if not c.is_complete or c.name not in names)
 
-    def _fetch(self, name: str, place: Path) -> None:
-        """Downloads what is stored under a name; again if it was replaced meanwhile."""
+    def _fetch(self, name: str, path: Path) -> None:
+        """Downloads an entry, retrying if it is replaced during the download."""
         while True:
             latest = self._latest(name)
-            self._storage.at(name).download(latest.id, place)
+            self._storage.at(name).download(latest.id, path)
             if self._latest(name) == latest:
                 return
-            delete(place)
+            delete(path)
 
     def _latest(self, name: str) -> _Copy:
-        whole = [copy for copy in self._copies(name) if copy.is_whole]
-        if not whole:
+        complete = [copy for copy in self._copies(name) if copy.is_complete]
+        if not complete:
             raise NotFound(f"{name} is not in the storage at {self._storage.root}")
-        return max(whole)
+        return max(complete)
 
     def _copies(self, name: str = "") -> list[_Copy]:
-        """All copies, or those of one name."""
+        """Lists the copies of one entry, or of all entries."""
         copies: dict[tuple[str, str], _Copy] = {}
         for file in (self._storage.at(name) if name else self._storage).found():
             path = file.path.removeprefix(f"{self._storage.root}/")
@@ -118,12 +118,12 @@ class StoredFolders:
             is_listing = not below and id.endswith(_WHOLE) and file.size > 0
             id = id.removesuffix(_WHOLE) if is_listing else id
             copy = copies.get((name, id), _Copy(0, name, id))
-            at = max(copy.at, file.mtime_ns // 1_000 + SECOND)  # S3 tells no fractions
-            copies[name, id] = _Copy(at, name, id, copy.is_whole or is_listing)
+            at = max(copy.at, file.mtime_ns // 1_000 + SECOND)  # S3 truncates to seconds
+            copies[name, id] = _Copy(at, name, id, copy.is_complete or is_listing)
         return list(copies.values())
 
     def _remove(self, copies: Iterable[_Copy]) -> None:
-        """Removes copies, their listings first, so that nobody finds half of one."""
+        """Removes copies, listings first, so that readers never see a partial copy."""
         for copy in copies:
             folder = self._storage.at(copy.name)
             folder.remove(f"{copy.id}{_WHOLE}")
@@ -143,8 +143,8 @@ class StoredArtifacts(ArtifactStore):
 
     def path(self, digest: str) -> Path:
         digest, _, part = digest.partition("/")
-        place = self._folders.path(digest, digest)
-        return part_of(place, part) if part else place
+        path = self._folders.path(digest, digest)
+        return part_of(path, part) if part else path
 
     def __contains__(self, digest: str) -> bool:
         return digest in self._folders

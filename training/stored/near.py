@@ -19,100 +19,100 @@ from tondo.training.artifacts import LocalArtifacts
 _MOST_HELD = 256
 _ABANDONED_SECONDS = 86_400
 _held: OrderedDict[Path, int] = OrderedDict()
-"""The copies that this process asked for last, open and locked, so that nobody removes them."""
+"""This process's most recently used copies, held open and locked to prevent eviction."""
 _holding = threading.Lock()
 
 
 class NearCopies:
-    """Files and folders by digest. Beyond ``most_bytes``, the least recently used ones leave.
+    """A local LRU cache of files and folders by digest, limited to ``most_bytes``.
 
-    None leaves while a process uses it: each holds the last 256 that it asked for.
+    Copies in use are never evicted: each process locks the last 256 that it requested.
     """
 
     def __init__(self, root: Path, most_bytes: int) -> None:
         self._root = root
         self._copies = LocalArtifacts(root)
-        self._most_bytes = most_bytes
+        self._max_bytes = most_bytes
 
     def path(self, digest: str, fetch: Callable[[Path], object]) -> Path:
-        """The verified copy. If there is none, ``fetch`` writes it to a new path.
+        """Returns the path of a verified copy, calling ``fetch`` to write it on a cache miss.
 
-        Raises BadInput for what is no digest, and DamagedData if ``fetch`` writes something else.
+        Raises BadInput for an invalid digest, and DamagedData if the content does not match.
         """
-        place = self._verified(digest)
-        while place is None:
+        path = self._lock_and_verify(digest)
+        while path is None:
             self._copies.add(digest, fetch)
-            place = self._verified(digest)  # before room is made, so that this one stays
+            path = self._lock_and_verify(digest)  # lock it first, so that it is not evicted
             self._trim()
-        return place
+        return path
 
-    def _verified(self, digest: str) -> Path | None:
-        place = self._copies.place(digest)
-        if not _hold(place):
+    def _lock_and_verify(self, digest: str) -> Path | None:
+        path = self._copies.place(digest)
+        if not _hold(path):
             return None
         try:
             return self._copies.path(digest)
         except DamagedData:
-            self._remove(place)
+            self._remove(path)
             return None
 
     def _trim(self) -> None:
-        """Removes what is too much, and what processes left that died while they copied."""
+        """Evicts copies over the size limit, and deletes partial copies left by crashes."""
         used = 0
-        for place in sorted(self._copies.places(), key=_used_at, reverse=True):
-            size = self._copies.size(place.name)
-            if used + size <= self._most_bytes or not self._remove_unused(place):
+        for path in sorted(self._copies.places(), key=_used_at, reverse=True):
+            size = self._copies.size(path.name)
+            if used + size <= self._max_bytes or not self._remove_unused(path):
                 used += size
         for part in self._root.glob("*/.part-*"):
             if _used_at(part) < time.time() - _ABANDONED_SECONDS:
                 shutil.rmtree(part, ignore_errors=True)
 
-    def _remove_unused(self, place: Path) -> bool:
+    def _remove_unused(self, path: Path) -> bool:
         """Removes a copy, unless a process holds it; returns whether it is gone."""
         with suppress(FileNotFoundError):
             # NFS gives exclusive locks only on files that are open for writing.
-            descriptor = os.open(place, os.O_RDONLY if place.is_dir() else os.O_RDWR)
+            descriptor = os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR)
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                self._remove(place)
+                self._remove(path)
             except BlockingIOError:
                 return False
             finally:
                 os.close(descriptor)
         return True
 
-    def _remove(self, place: Path) -> None:
-        parts = place.parents[1]
+    def _remove(self, path: Path) -> None:
+        parts = path.parents[1]
         with (
             tempfile.TemporaryDirectory(prefix=".part-", dir=parts) as folder,
-            suppress(FileNotFoundError),  # another process was first
+            suppress(FileNotFoundError),  # another process already removed it
         ):
-            place.rename(Path(folder) / place.name)
+            path.rename(Path(folder) / path.name)
 
 
-def _hold(place: Path) -> bool:
-    """Keeps a copy until this process has asked for many others; False if there is none.
+def _hold(path: Path) -> bool:
+    """Locks a copy against eviction while it is recently used; returns False if it is missing.
 
-    The lock ends with the process, however that ends.
+    The lock is released when the process exits, even after a crash.
     """
     with _holding, suppress(FileNotFoundError):
-        descriptor = os.open(place, os.O_RDONLY)
-        if place in _held:
-            os.close(_held.pop(place))
-        _held[place] = descriptor
+        descriptor = os.open(path, os.O_RDONLY)
+        if path in _held:
+            os.close(_held.pop(path))
+        _held[path] = descriptor
         if len(_held) > _MOST_HELD:
             os.close(_held.popitem(last=False)[1])
         fcntl.flock(descriptor, fcntl.LOCK_SH)
-        # Whoever had locked it may have removed it.
-        if os.path.samestat(os.fstat(descriptor), place.stat()):
-            os.utime(place)
+        # The previous lock holder may have removed it.
+        if os.path.samestat(os.fstat(descriptor), path.stat()):
+            os.utime(path)
             return True
     return False
 
 
-def _used_at(place: Path) -> float:
-    """When a copy was used last, in seconds since 1970; 0 if it is gone."""
+def _used_at(path: Path) -> float:
+    """Returns the Unix time when a copy was last used, or 0 if it is gone."""
     try:
-        return place.stat().st_mtime
+        return path.stat().st_mtime
     except FileNotFoundError:
         return 0.0
