@@ -1,4 +1,4 @@
-"""What a model answers for a row: one number, or several with names."""
+"""Describes a model's output for a row: a single number, named numbers, or an embedding."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ from tondo.training.package.arrays import Floats
 from tondo.training.results import ModelAnswer
 
 SINGLE = ("probability", "value", "ranking", "retrieval")
-"""The kinds of answers that are one number."""
+"""Output kinds that consist of a single number."""
 NAMED = ("classes", "values", "quantiles")
-"""The kinds of answers with a name for each number."""
+"""Output kinds with a name for each number."""
 EMBEDDING = "embedding"
 KINDS = (*SINGLE, *NAMED, EMBEDDING)
 _LOWEST, _HIGHEST = -1e-6, 1 + 1e-6
 """The range of a probability, with room for rounding."""
 _SUM_ERROR = 0.011
-"""How far from 1 the probabilities of the classes may add up, as when rounded to two digits."""
+"""The tolerance for the sum of class probabilities, which allows rounding to two digits."""
 _FEW = 64
 PREDICTION = "prediction"
-"""The name of the answers in tables and tensors."""
+"""The name of the column or tensor that holds predictions."""
 PREDICTED_CLASS = "predicted_class"
-"""The name of the most probable classes in tables and tensors."""
+"""The name of the column or tensor that holds the most probable class."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The kind of a model's answer, and the names or the number of its parts.
+    """The kind and shape of a model's output.
 
-    ``names`` are the classes, the targets or the levels of the quantiles, in the order of the
-    scores. ``width`` is the length of an embedding. A runtime returns an array of shape (rows,) for
-    answers of one number, and of shape (rows, parts) for all others.
+    ``names`` are the classes, targets or quantile levels, in score order. ``width`` is the length
+    of an embedding. A runtime returns an array of shape (rows,) for scalar outputs, and (rows,
+    parts) for all others.
     """
 
     kind: str = "probability"
@@ -49,25 +49,25 @@ class Answer:
     def __post_init__(self) -> None:
         expected = {EMBEDDING: self.width > 0, **dict.fromkeys(SINGLE, not self.names)}
         if self.kind not in KINDS or not expected.get(self.kind, len(self.names) > 0):
-            raise DamagedData(f"a model cannot answer {self.kind!r} with the names {self.names}")
+            raise DamagedData(f"invalid model output: kind {self.kind!r} with names {self.names}")
 
     @property
     def is_single(self) -> bool:
-        """Whether the answer is one number, as a single quantile is."""
+        """Whether the output is a single number. This includes a single quantile."""
         return self.kind in SINGLE or len(self.names) == 1
 
     def shape(self, rows: int) -> tuple[int, ...]:
-        """The shape of the scores of so many rows."""
+        """Returns the shape of the scores for the given number of rows."""
         return (rows,) if self.is_single else (rows, self.width or len(self.names))
 
     def check(self, scores: Floats) -> None:
-        """Raises DamagedData for scores that are not what the answer promises: probabilities."""
-        wrong = self._first_invalid(scores)
-        if wrong is None:
-            if why := self._why_not_normalized(scores):
+        """Raises DamagedData if the scores should be probabilities but are not."""
+        invalid = self._first_invalid(scores)
+        if invalid is None:
+            if problem := self._why_not_normalized(scores):
                 raise DamagedData(
-                    f"the model answers {why}",
-                    "Divide each row by its sum, in a class for custom_model if it is a file.",
+                    f"the model returned {problem}",
+                    "Divide each row by its sum. For a model file, use a custom_model class.",
                 )
             return
         hint = (
@@ -78,17 +78,17 @@ class Answer:
             hint = (
                 "If these are logits, add a softmax to the model, so that it returns probabilities."
             )
-        if math.isnan(wrong):
-            hint = "Let the model handle missing and extreme values, e.g. by filling them in."
-        raise DamagedData(f"the model answers {wrong:.4g}, which is not a probability", hint)
+        if math.isnan(invalid):
+            hint = "Make the model handle missing and extreme values, e.g. by imputing them."
+        raise DamagedData(f"the model returned {invalid:.4g}, which is not a probability", hint)
 
     def why_invalid(self, scores: Floats) -> str:
-        """Why scores that should be probabilities are not, such as a NaN; "" if they are."""
-        wrong = self._first_invalid(scores)
-        if wrong is not None:
-            return f"predict returned {wrong:.4g}, not a probability"
-        why = self._why_not_normalized(scores)
-        return why and f"predict returned {why}"
+        """Returns the reason that scores are not valid probabilities, or "" if they are valid."""
+        invalid = self._first_invalid(scores)
+        if invalid is not None:
+            return f"predict returned {invalid:.4g}, not a probability"
+        problem = self._why_not_normalized(scores)
+        return problem and f"predict returned {problem}"
 
     def _why_not_normalized(self, scores: Floats) -> str:
         if self.kind != "classes" or self.is_single:
@@ -112,10 +112,10 @@ class Answer:
         return None
 
     def in_order(self, scores: Floats) -> Floats:
-        """The scores, without quantiles that cross: a higher level has no lower number.
+        """Sorts each row's quantiles so that they do not cross; other scores are unchanged.
 
-        A model learns each level by itself, so that its quantiles may cross in some rows. A row
-        with a NaN becomes all NaN, because sorting would give its numbers to other levels.
+        Each level is trained independently, so quantiles can cross. A row with a NaN becomes all
+        NaN, because sorting would shift its values to other levels.
         """
         if self.kind != "quantiles" or self.is_single:
             return scores
@@ -124,7 +124,7 @@ class Answer:
         return np.take(ordered, self._ranks(), axis=1)
 
     def source(self, scores: Floats, place: int) -> int:
-        """Which of the model's own scores of a row ``in_order`` has put at a place."""
+        """Returns the original index of the score that ``in_order`` moved to the given index."""
         if self.kind != "quantiles" or self.is_single:
             return place
         return int(np.argsort(scores, kind="stable")[self._ranks()[place]])
@@ -133,14 +133,14 @@ class Answer:
         return np.argsort(np.argsort([float(level) for level in self.names]))
 
     def plain(self, scores: Floats) -> list[Any]:
-        """The answers as JSON data: a number, an object with a number by name, or a list."""
+        """Returns each row's prediction as JSON data: a number, an object or a list."""
         rows: list[Any] = scores.tolist()
         if self.is_single or not self.names:
             return rows
         return [dict(zip(self.names, row, strict=True)) for row in rows]
 
     def data(self) -> ModelAnswer:
-        """The kind with the names or the length, as JSON data."""
+        """Returns the output's kind and its names or width as JSON data."""
         data: ModelAnswer = {"kind": self.kind}
         if self.names:
             data["names"] = list(self.names)
@@ -149,13 +149,13 @@ class Answer:
         return data
 
     def likeliest(self, scores: Floats) -> list[str | None]:
-        """The most probable class of each row, None if a score is NaN; [] for other answers."""
+        """Returns each row's most probable class (None for NaN), or [] unless multiclass."""
         if self.kind != "classes":
             return []
-        known = ~np.isnan(scores).any(axis=1)
-        places = np.where(known, scores.argmax(axis=1), -1)
-        named = (*self.names, None)
-        return [named[place] for place in places.tolist()]
+        is_valid = ~np.isnan(scores).any(axis=1)
+        indexes = np.where(is_valid, scores.argmax(axis=1), -1)
+        labels = (*self.names, None)
+        return [labels[index] for index in indexes.tolist()]
 
     @property
     def dtype(self) -> DType:
@@ -164,13 +164,13 @@ class Answer:
 
     @property
     def arrow(self) -> pa.DataType:
-        """The type of a column of answers: a number, a map from names to numbers, or a list."""
+        """The Arrow type of a prediction: a number, a map from names to numbers, or a list."""
         if self.is_single:
             return pa.float64()
         return pa.map_(pa.string(), pa.float64()) if self.names else pa.list_(pa.float64())
 
     def column(self, scores: Floats) -> pa.Array:
-        """The answers as a column of type ``arrow``."""
+        """Converts scores to a prediction column of type ``arrow``."""
         if self.is_single:
             return pa.array(scores)
         rows, parts = scores.shape
@@ -182,7 +182,7 @@ class Answer:
         return pa.MapArray.from_arrays(offsets, names, numbers)
 
     def scores(self, column: pa.ChunkedArray) -> Floats:
-        """The inverse of ``column``."""
+        """Converts a prediction column back to an array of scores."""
         if self.is_single:
             return np.asarray(column, dtype=np.float64)
         answers = column.combine_chunks()
@@ -190,29 +190,29 @@ class Answer:
         return np.asarray(numbers, dtype=np.float64).reshape(self.shape(len(column)))
 
     def columns(self, scores: Floats) -> dict[str, pa.Array]:
-        """The columns of a table of answers; classes have one more, with the most probable one."""
+        """Returns the prediction column and, for multiclass models, the predicted class."""
         columns = {PREDICTION: self.column(scores)}
         if self.kind == "classes":
             columns[PREDICTED_CLASS] = pa.array(self.likeliest(scores), pa.string())
         return columns
 
     def series(self, scores: Floats) -> dict[str, Floats]:
-        """The numbers to watch for drift: each part by its name, "" for a single one.
+        """Returns the series to monitor for drift by name; a scalar output has the name "".
 
-        The parts of an embedding mean nothing by themselves; its length stands for them.
+        An embedding is represented by its norm, since its components have no individual meaning.
         """
         if self.is_single:
             return {"": scores}
         if not self.names:
             return {"": np.linalg.norm(scores, axis=1)}
-        return {name: scores[:, place] for place, name in enumerate(self.names)}
+        return {name: scores[:, index] for index, name in enumerate(self.names)}
 
 
 PROBABILITY = Answer()
 
 
 def columns_of(answers: Sequence[Any], classes: Sequence[str | None]) -> dict[str, pa.Array]:
-    """The result of ``Answer.columns`` from the results of ``plain`` and ``likeliest``."""
+    """Builds the same columns as ``Answer.columns`` from JSON predictions and their classes."""
     kind = pa.list_(pa.float64()) if isinstance(answers[0], list) else pa.float64()
     if isinstance(answers[0], dict):
         kind = pa.map_(pa.string(), pa.float64())
@@ -222,5 +222,5 @@ def columns_of(answers: Sequence[Any], classes: Sequence[str | None]) -> dict[st
 
 
 def answer_of(data: Mapping[str, Any]) -> Answer:
-    """The answer that a manifest describes."""
+    """Parses the output description in a manifest."""
     return Answer(data["output"], tuple(data.get("names", ())), data.get("width", 0))

@@ -1,4 +1,4 @@
-"""The types of arrays."""
+"""Type aliases for NumPy arrays."""
 
 from __future__ import annotations
 
@@ -10,4 +10,4 @@ Floats32 = npt.NDArray[np.float32]
 Ints = npt.NDArray[np.int64]
 Bools = npt.NDArray[np.bool_]
 Matrix = Floats32
-"""What a model reads: a row for each prediction, with NaN for missing values."""
+"""A model's input: one row per prediction, with NaN for missing values."""

@@ -1,4 +1,4 @@
-"""Histograms of the training data, with which drift monitoring compares production.
+"""Histograms of the training data, used as the baseline for drift monitoring.
 
 The edges are quantiles of the training data. Bin ``i`` holds ``(edges[i-1], edges[i]]``.
 """
@@ -21,15 +21,15 @@ from tondo.training.package.columns import OTHER, as_floats, input_values
 
 _DECILES = np.arange(1, 10) / 10
 _RARE = 0.01
-"""Texts with a smaller share of the rows have no bin of their own."""
+"""The minimum fraction of rows that a category needs to get its own bin."""
 _FEWEST = 20
-"""The fewest values for a bin of their own. Texts with fewer are frequent only by luck."""
+"""The minimum number of values per bin. Below this, a category may look frequent by chance."""
 _MARGIN = 0.04
-"""Each end of the range is extended by this share of its distance from the median."""
+"""Each end of the range is extended by this fraction of its distance from the median."""
 _PRECISION = 1e-6
-"""Smaller relative differences are rounding errors, unless they tell whole numbers apart."""
+"""Smaller relative differences are rounding errors, unless they distinguish integers."""
 _OUTLIERS, _GAP = 0.005, 2
-"""The largest share of outliers at each end, and their distance in ranges of the other values."""
+"""The maximum outlier fraction at each end, and the minimum gap relative to the inlier range."""
 _MOST_CODES, _ROWS_PER_CODE = 256, 10
 _MOST_NEW_CODES = 0.05
 """Numbers that keep taking new values during training are counts or amounts, not codes."""
@@ -39,13 +39,13 @@ Limits = tuple[float, float]
 
 @dataclass(frozen=True, slots=True)
 class Bins:
-    """A histogram; its first and last bins are open. Null and NaN count as ``missing``.
+    """A histogram whose first and last bins are open-ended. Null and NaN count as ``missing``.
 
-    Values that are not in ``(limits[0], limits[1]]`` are unlike any in training: numbers beyond its
-    range, or, if it ``has_texts``, the code of unknown texts. ``outside`` of the counted values
-    would be like that if they were new, and ``commonest`` have the most frequent unknown text.
-    With ``codes``, the few whole numbers that training had, all other values are like that too.
-    Packages of earlier releases have no limits, and count unknown texts as missing.
+    Values outside ``(limits[0], limits[1]]`` were not seen in training: out-of-range numbers or,
+    with ``has_texts``, unknown categories. If ``codes`` lists the few integers seen in training,
+    any other value is unseen too. ``outside`` estimates how many of the counted values would be
+    unseen if they were new data, and ``commonest`` is the count of the most frequent unknown
+    category. Packages from earlier releases have no limits and count unknown categories as missing.
     """
 
     edges: tuple[float, ...]
@@ -59,25 +59,25 @@ class Bins:
 
     @property
     def missing_rate(self) -> float:
-        """The share of values that are null or NaN."""
+        """The fraction of values that are null or NaN."""
         total = sum(self.counts) + self.missing
         return self.missing / total if total else 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class Baseline:
-    """Histograms of the outputs in the training split, and of the scores.
+    """Histograms of the training features and of the model's scores.
 
-    ``scores`` has a histogram for each part of the answer by name, or one named "" for an answer of
-    one number. They come from the validation split, because a model is more confident on the rows
-    that it was trained on than on new ones.
+    ``scores`` has one histogram per named output, or one named "" for a scalar output. Scores come
+    from the validation split, because a model is more confident on its training rows than on new
+    ones.
     """
 
     features: Mapping[str, Bins]
     scores: Mapping[str, Bins]
 
     def data(self) -> dict[str, Any]:
-        """JSON data, which ``baseline_of`` converts back."""
+        """Serializes the baseline to JSON data for ``baseline_of``."""
         data = asdict(self)
         scores = data.pop("scores")
         for bins in (*data["features"].values(), *scores.values()):
@@ -87,13 +87,13 @@ class Baseline:
 
 
 def baseline_of(data: Mapping[str, Any]) -> Baseline:
-    """Converts the result of ``Baseline.data`` back. Raises DamagedData for anything else."""
+    """Parses the result of ``Baseline.data``. Raises DamagedData if it is invalid."""
     try:
         features = {name: _bins(bins) for name, bins in data["features"].items()}
         scores = data["scores"] if "scores" in data else {"": data["score"]}
         return Baseline(features, {name: _bins(bins) for name, bins in scores.items()})
     except (KeyError, TypeError, AttributeError) as error:
-        raise DamagedData(f"this is not a stored baseline: {error}") from error
+        raise DamagedData(f"invalid stored baseline: {error}") from error
 
 
 def _bins(data: Mapping[str, Any]) -> Bins:
@@ -106,60 +106,61 @@ def _bins(data: Mapping[str, Any]) -> Bins:
 
 
 def bins_of(values: npt.ArrayLike) -> Bins:
-    """A histogram of numbers with their range, and at most ten bins of which none is empty."""
+    """Builds a numeric histogram with range limits and at most ten non-empty bins."""
     array = np.asarray(values, dtype=np.float64)
     present = array[~np.isnan(array)]
-    usual = _without_outliers(np.sort(present[np.isfinite(present)]))
-    edges = _edges(usual) if usual.size else np.empty(0)
+    inliers = _without_outliers(np.sort(present[np.isfinite(present)]))
+    edges = _edges(inliers) if inliers.size else np.empty(0)
     counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
     bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(present))
-    if not usual.size:
+    if not inliers.size:
         return bins
-    return replace(bins, limits=_limits(usual), outside=len(present) - len(usual))
+    return replace(bins, limits=_limits(inliers), outside=len(present) - len(inliers))
 
 
 def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
-    """Adds the distinct values if they look like codes, such as the numbers of a few stores.
+    """Adds the distinct values to a histogram if they look like codes, such as store IDs.
 
-    ``values`` are in the order of time. The share of new codes in their last quarter is what later
-    rows may have by chance. A column that ``is_float`` can have new values between any two.
+    ``values`` must be in time order. The fraction of new codes in the last quarter estimates how
+    many to expect in later rows. With ``is_float``, new values can also fall between adjacent
+    integers.
     """
     present = values[~np.isnan(values)]
-    codes, first, rows = np.unique(present, return_index=True, return_counts=True)
+    codes, first_indexes, rows = np.unique(present, return_index=True, return_counts=True)
     is_few = len(codes) <= min(_MOST_CODES, len(present) / _ROWS_PER_CODE)
     if bins.limits is None or not is_few or not np.isfinite(codes).all() or (codes % 1).any():
         return bins
     low, high = bins.limits
     is_dense = math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum()
     if is_dense and not (is_float and len(codes) > 1):
-        return bins  # the limits admit no other whole number
-    earlier = len(present) * 3 // 4
-    share = rows[first >= earlier].sum() / (len(present) - earlier)
-    if share > _MOST_NEW_CODES:
+        return bins  # the limits already exclude every other integer
+    cutoff = len(present) * 3 // 4
+    new_fraction = rows[first_indexes >= cutoff].sum() / (len(present) - cutoff)
+    if new_fraction > _MOST_NEW_CODES:
         return bins
-    expected = max(round(share * len(present)), int(rows[rows <= 2].sum()))
+    expected = max(round(new_fraction * len(present)), int(rows[rows <= 2].sum()))
     return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected))
 
 
 def _without_outliers(ordered: Floats) -> Floats:
-    """Leaves out the few values beyond a wide gap, since the range would hide all within it."""
-    most = int(_OUTLIERS * len(ordered))
-    if not most:
+    """Drops the few values beyond a wide gap, which would widen the range and hide drift."""
+    max_outliers = int(_OUTLIERS * len(ordered))
+    if not max_outliers:
         return ordered
 
-    def largest(values: Floats) -> int:
-        """How many of the largest values are outliers."""
-        tail = values[-most - 1 :]
+    def count_outliers(values: Floats) -> int:
+        """Counts the outliers at the upper end of sorted values."""
+        tail = values[-max_outliers - 1 :]
         with np.errstate(over="ignore"):
-            ranges = tail[:-1] - values[most]
+            ranges = tail[:-1] - values[max_outliers]
             gaps = np.flatnonzero((ranges > 0) & (np.diff(tail) > _GAP * ranges))
-        return most - int(gaps[0]) if gaps.size else 0
+        return max_outliers - int(gaps[0]) if gaps.size else 0
 
-    return ordered[largest(-ordered[::-1]) : len(ordered) - largest(ordered)]
+    return ordered[count_outliers(-ordered[::-1]) : len(ordered) - count_outliers(ordered)]
 
 
 def _edges(values: Floats) -> Floats:
-    """The deciles. If frequent values take up several, the spare edges go to the other values.
+    """Returns decile edges. Edges that coincide on a frequent value are spread over the rest.
 
     Otherwise a flag that is nearly always true would have one bin, and so would all amounts of a
     column that is mostly zero.
@@ -174,25 +175,25 @@ def _edges(values: Floats) -> Floats:
     others = values[~np.isin(values, distinct[frequent])]
     parts = min(len(_DECILES) - len(edges) + 1, len(others) // _FEWEST)
     if parts > 1:
-        more = np.quantile(others, np.arange(1, parts) / parts, method="inverted_cdf")
-        edges.update(more[more < distinct[-1]].tolist())
+        extra_edges = np.quantile(others, np.arange(1, parts) / parts, method="inverted_cdf")
+        edges.update(extra_edges[extra_edges < distinct[-1]].tolist())
     return np.array(sorted(edges), np.float64)
 
 
 def _limits(ordered: Floats) -> Limits:
-    """The range with a margin at each end, which does not reach numbers of the other sign."""
+    """Returns the value range with a margin at each end that does not cross zero."""
     low, median, high = ordered[[0, len(ordered) // 2, -1]].tolist()
     rounding = min(_PRECISION * max(abs(low), abs(high), _PRECISION), 0.5)
     below = min(_MARGIN * median - _MARGIN * low, low if low >= 0 else math.inf)
     above = min(_MARGIN * high - _MARGIN * median, -high if high <= 0 else math.inf)
-    first = min(low - max(below, rounding), math.nextafter(low, -math.inf))
-    return max(first, -_LARGEST), min(high + max(above, rounding), _LARGEST)
+    lower = min(low - max(below, rounding), math.nextafter(low, -math.inf))
+    return max(lower, -_LARGEST), min(high + max(above, rounding), _LARGEST)
 
 
 def text_bins(
     texts: pa.ChunkedArray, categories: tuple[str, ...], edges: tuple[float, ...] | None = None
 ) -> Bins:
-    """A histogram of texts, in which unknown ones are not missing but outside its limits."""
+    """Builds a histogram of strings. Unknown strings count as out of range, not as missing."""
     known, codes = _known(categories), text_codes(texts, categories)
     bins = category_bins(np.minimum(codes, len(known)))
     if edges is not None:
@@ -210,7 +211,7 @@ def text_bins(
 
 
 def text_codes(texts: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
-    """The index of each text among the categories; each unknown text has its own after these."""
+    """Returns each string's category index; unknown strings get distinct, higher indexes."""
     known, distinct = pa.array(_known(categories), texts.type), pc.unique(texts).drop_null()
     unknown = distinct.filter(pc.invert(pc.is_in(distinct, known)))
     return as_floats(pc.index_in(texts, pa.concat_arrays([known, unknown])))
@@ -223,17 +224,17 @@ def _known(categories: tuple[str, ...]) -> tuple[str, ...]:
 def binned_values(
     rows: pa.Table, name: str, categories: tuple[str, ...] | None, has_texts: bool
 ) -> Floats:
-    """The values of an output for its bins. Without ``has_texts``, unknown texts are missing."""
+    """Returns an output's values for binning. Without ``has_texts``, unknown strings are NaN."""
     if categories is not None and has_texts:
         return text_codes(rows.column(name), categories)
     return input_values(rows, name, categories)
 
 
 def category_bins(codes: Floats) -> Bins:
-    """A histogram of the codes of texts: a bin for each frequent text, and one for all others.
+    """Builds a histogram with one bin per frequent category and one for all others.
 
-    The more frequent a text, the lower its code. Bins for rare ones would only raise the threshold
-    for drift, which grows with the number of bins.
+    More frequent categories have lower codes. Bins for rare categories would only raise the drift
+    threshold, which grows with the number of bins.
     """
     present = codes[~np.isnan(codes)]
     rows = np.bincount(present.astype(np.int64))

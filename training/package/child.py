@@ -31,17 +31,17 @@ _MAIN = f"from {__name__} import answer_parent; answer_parent()"
 
 
 class StepTimedOut(DamagedData):
-    """A child process ended at an alarm that it had set as the time limit of one step."""
+    """A child process exceeded the timeout that it set for a single step."""
 
 
 def ask_child(
     function: str, *arguments: str, timeout: float = MOST_SECONDS, memory: int = MOST_BYTES
 ) -> bytes:
-    """Calls a function, written as ``module:name``, in a child process and returns its bytes.
+    """Calls ``function`` (``module:name``) in a child process and returns the resulting bytes.
 
-    ``timeout`` is in seconds, ``memory`` in bytes.
-    Raises DamagedData with the child's error, or if the child crashes. That is Unfinished if it
-    exceeds ``timeout`` or is killed, as the kernel does when memory runs out.
+    ``timeout`` is in seconds and ``memory`` in bytes. Raises DamagedData if the function fails or
+    the child crashes, and its subclass Unfinished if the child times out or is killed, e.g. when
+    memory runs out.
     """
     limits = str(memory), str(int(max(timeout, MOST_SECONDS)))
     command = [sys.executable, "-c", _MAIN, *limits, function, *arguments]
@@ -72,7 +72,7 @@ def ask_child(
 
 
 def with_retries(work: Callable[[], T]) -> T:
-    """Calls a function, and again if it raises Unfinished, up to ``ATTEMPTS`` times in all."""
+    """Calls ``work`` and retries on Unfinished, for at most ``ATTEMPTS`` attempts."""
     for _ in range(ATTEMPTS - 1):
         with suppress(Unfinished):
             return work()
@@ -80,13 +80,13 @@ def with_retries(work: Callable[[], T]) -> T:
 
 
 def answer_parent() -> None:
-    """Calls the function that the arguments name, within the limits, and sends its result."""
+    """Runs in the child: applies the limits, calls the function in argv and writes the result."""
     memory, seconds, function, *arguments = sys.argv[1:]
     _limit(int(memory), int(seconds))
-    sys.modules["sklearn"] = None  # type: ignore[assignment]  # others would load it for seconds
+    sys.modules["sklearn"] = None  # type: ignore[assignment]  # importing it would take seconds
     module, _, name = function.partition(":")
     with os.fdopen(os.dup(1), "wb") as parent:
-        os.dup2(2, 1)  # keeps output of libraries out of the answer
+        os.dup2(2, 1)  # keeps library output out of the result
         try:
             parent.write(getattr(import_module(module), name)(*arguments))
         except Exception as error:
@@ -98,11 +98,11 @@ def answer_parent() -> None:
 def _limit(memory: int, seconds: int) -> None:
     import resource
 
-    for kind, most in (
+    for kind, limit in (
         (resource.RLIMIT_DATA, memory),
         (resource.RLIMIT_CPU, seconds),
         (resource.RLIMIT_CORE, 0),
     ):
         hard = resource.getrlimit(kind)[1]
-        bound = most if hard == resource.RLIM_INFINITY else min(most, hard)
+        bound = limit if hard == resource.RLIM_INFINITY else min(limit, hard)
         resource.setrlimit(kind, (bound, hard))

@@ -23,11 +23,11 @@ TRUE_WORDS, _FALSE = ("1", "true", "t", "yes", "y"), ("0", "-1", "false", "f", "
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ClassOptions:
-    """What is known about a model's classes apart from their names.
+    """Extra information for matching a model's classes to its family's.
 
-    ``label`` is the family's label. ``positive`` and ``classes`` are the options
-    ``--positive-class`` and ``--classes``. ``signed`` are the indexes that MLflow's output
-    signature gives the parts of the answer; they count if the model only numbers its classes.
+    ``label`` is the family's label. ``positive`` and ``classes`` come from ``--positive-class`` and
+    ``--classes``. ``signed`` holds the class indexes from the MLflow output signature, which are
+    used if the model's classes are only numbered.
     """
 
     label: Expr | None = None
@@ -38,23 +38,24 @@ class ClassOptions:
 
 @dataclass(frozen=True, slots=True)
 class ClassMatch:
-    """For each part of the family's answer, the index of the model's class that gives it.
+    """The index of the model's class for each of the family's outputs.
 
-    If it ``is_assumed``, names did not decide, and labeled rows must confirm it.
+    ``is_assumed`` means that the names were ambiguous, so labeled rows must confirm the match.
     """
 
     indexes: tuple[int, ...]
     is_assumed: bool = False
     is_chosen: bool = False
-    """Whether an option decided."""
+    """Whether the user chose the match with a command-line option."""
 
 
 def match_classes(
     classes: Sequence[object], answer: Answer, options: ClassOptions
 ) -> ClassMatch | None:
-    """Matches a model's classes, in the order of its scores; empty if it does not name them.
+    """Matches a model's classes to its family's.
 
-    Returns None if the answer has no classes. Raises BadInput if the names do not decide.
+    ``classes`` is in score order, or empty if the model does not name them. Returns None if the
+    family is not a classifier. Raises BadInput if the names are ambiguous.
     """
     for option, value, kind in (
         ("--positive-class", options.positive, "probability"),
@@ -63,7 +64,7 @@ def match_classes(
         if value and answer.kind != kind:
             raise BadInput(
                 f"{option} is for families with answer={kind!r}, but this one has {answer.kind!r}",
-                f"Leave out {option}.",
+                f"Remove {option}.",
             )
     if answer.kind == "probability":
         return _match_positive(classes or (0, 1), options)
@@ -73,7 +74,7 @@ def match_classes(
 
 
 def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labels: Floats) -> str:
-    """Tests a match with the matched scores of labeled rows, and returns a remark or "".
+    """Checks a class match against the scores of labeled rows, and returns a warning or "".
 
     Raises BadInput if the rows contradict a match that was only assumed.
     """
@@ -85,8 +86,10 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
         return ""
     present = [index for index in range(len(answer.names)) if (labels == index).any()]
     means = np.array([scores[labels == index][:, present].mean(axis=0) for index in present])
-    own = np.diag(means) if present else np.zeros(0)
-    if (means + means.T > own[:, None] + own).any():  # swapping two classes would fit better
+    diagonal = np.diag(means) if present else np.zeros(0)
+    if (
+        means + means.T > diagonal[:, None] + diagonal
+    ).any():  # swapping two classes would fit better
         raise BadInput(
             "the model numbers its classes, and its scores do not fit the order "
             f"{listed(answer.names)}",
@@ -107,13 +110,13 @@ def is_reversed(scores: Floats, labels: Floats) -> bool:
 def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
     if not is_reversed(scores, labels):
         return ""
-    what = "the model's scores are lower for positive rows than for negative ones"
+    message = "the model's scores are lower for positive rows than for negative ones"
     if match.is_assumed:
         raise BadInput(
-            f"{what}, so its class 1 may be the negative one",
-            "Name the class whose probability the family returns: --positive-class 0, or 1.",
+            f"{message}, so its class 1 may be the negative one",
+            "Specify the class whose probability the family returns: --positive-class 0, or 1.",
         )
-    return f"{what}; if its classes are the other way around, import it with --positive-class"
+    return f"{message}; if its classes are the other way around, import it with --positive-class"
 
 
 def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMatch:
@@ -144,13 +147,13 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
     raise BadInput(
         f"the model has the classes {listed(names)}, and the family's label does not say which "
         "one is positive",
-        "Name the class whose probability the family returns, e.g. --positive-class "
+        "Specify the class whose probability the family returns, e.g. --positive-class "
         f"{shlex.quote(names[0])}",
     )
 
 
 def true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
-    """The classes for which a label like ``col("status") == "fraud"`` is true."""
+    """Returns the indexes of classes that satisfy a label like ``col("status") == "fraud"``."""
     if label is None or isinstance(label, Col) or len(set(label.names())) != 1:
         return []
     name, texts = label.names()[0], pa.array([str(each) for each in classes])
@@ -196,20 +199,20 @@ def _classes_hint(family: Sequence[str]) -> str:
     # An example would be copied, and any order but the right one swaps classes.
     return (
         f"Pass --classes with the family's classes ({listed(family)}), separated by commas, in "
-        "the order of the model's: first the one that its first class stands for, and so on."
+        "the same order as the model's corresponding classes."
     )
 
 
 def _index_of(name: str, names: Sequence[str]) -> int | None:
-    """The index of a name, or else of its only other spelling, such as 1.0 for 1."""
+    """Returns the index of a name, falling back to a unique equivalent such as 1.0 for 1."""
     if name in names:
         return names.index(name)
-    same = [index for index, other in enumerate(names) if class_key(other) == class_key(name)]
-    return same[0] if len(same) == 1 else None
+    matches = [index for index, other in enumerate(names) if class_key(other) == class_key(name)]
+    return matches[0] if len(matches) == 1 else None
 
 
 def class_key(name: object) -> str:
-    """The same text for all spellings of a class: True, "true", 1 and 1.0 are "1"."""
+    """Normalizes a class name: True, "true", 1 and 1.0 all become "1"."""
     text = str(name).strip().lower()
     with suppress(ValueError):
         if float(text).is_integer():

@@ -2,7 +2,7 @@
 
 A column of the model is an expression over the service's output columns, stored as data. It fills
 one column of the matrix, or one for each item of a list. Null and the state ``error`` become NaN,
-bools become 0 or 1, and a text becomes its place among the categories of the training rows, or NaN
+bools become 0 or 1, and a string becomes its index among the training categories, or NaN
 if it is not one of them. Numbers beyond the range of float32 are clipped to it.
 """
 
@@ -49,26 +49,26 @@ NUMERIC = ("bool", "int", "float")
 LISTS = tuple(f"list<{dtype}>" for dtype in NUMERIC)
 TEXT = "str"
 MOST_CATEGORIES = 1_000
-"""The most categories of a column. A text that is not among the most frequent ones is missing."""
+"""The maximum number of categories per column. Less frequent values are treated as missing."""
 MOST_KEYS = 100_000
-"""The same for networks, which learn a vector for each, also for keys such as users and items."""
+"""The category limit for neural networks, which also embed keys such as users and items."""
 FORGOTTEN = 0.05
-"""The share of training rows whose category is hidden, to learn what a new one means."""
+"""The fraction of training rows whose category is masked, so the model can handle unseen ones."""
 OTHER = "\x00 any other text"
-"""As the last category, it stands for texts that are not among them, which then are not missing."""
+"""A catch-all last category. If present, unknown strings map to it instead of to missing."""
 _LEAST_ROWS = 2
-"""A text that occurs less often says nothing about other rows, and is no category."""
+"""The minimum number of rows in which a string must occur to become a category."""
 _LARGEST = float(np.finfo(np.float32).max)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class MatrixColumn:
-    """A column of the model: its name, and the expression that computes it.
+    """A model input column and the expression that computes it.
 
-    ``length`` is None for single values, else the number of inputs for a list; 0 means that only
-    the data determines it. ``categories`` is None for numbers, else the texts that the model knows,
-    the most frequent first. A text with a ``tokenizer`` fills ``length`` inputs with its tokens.
-    An imported model that reads another type than the family has needs a ``conversion``.
+    ``length`` is None for scalars, or the number of inputs for a list (0 if it depends on the
+    data). ``categories`` is None for numbers, or the known strings, most frequent first. With a
+    ``tokenizer``, a string fills ``length`` inputs with tokens. ``conversion`` is set if an
+    imported model expects a different type than the family provides.
     """
 
     name: str
@@ -84,18 +84,18 @@ def matrix_columns(
     columns: Mapping[str, Expr] | None = None,
     rows: pa.Table | None = None,
     train: pa.Table | None = None,
-    most_categories: int = MOST_CATEGORIES,
+    max_categories: int = MOST_CATEGORIES,
 ) -> tuple[MatrixColumn, ...]:
-    """The declared columns, or by default every output that a model can read, in order.
+    """Returns the declared columns or, by default, every output that a model can read.
 
-    ``rows`` determine the length of lists whose definition does not limit it; lists that are empty
-    in all rows are left out. ``train`` determines the categories of texts. Texts that are mostly
-    distinct, as names and ids are, are left out unless they are declared. Raises DefinitionError if
-    a column has another type or reads an unknown output.
+    ``rows`` determines the length of unbounded lists; lists that are always empty are omitted.
+    ``train`` determines the categories of string columns. Mostly unique strings, such as names and
+    IDs, are omitted unless declared. Raises DefinitionError if a column has an unsupported type or
+    reads an unknown output.
     """
     train = rows if train is None else train
-    chosen = _readable(plan, train, most_categories) if columns is None else columns
-    matrix = _columns(plan, chosen, rows, train, most_categories)
+    expressions = _readable(plan, train, max_categories) if columns is None else columns
+    matrix = _columns(plan, expressions, rows, train, max_categories)
     if not matrix:
         raise DefinitionError(
             f"service {plan.name!r} has no output that a model can read",
@@ -107,9 +107,9 @@ def matrix_columns(
 def token_columns(
     plan: ServicePlan, columns: Mapping[str, Expr] | None, tokenizer: str, length: int
 ) -> tuple[MatrixColumn, ...]:
-    """The declared texts, or by default every text of the service, as at most ``length`` tokens.
+    """Returns columns of up to ``length`` tokens, by default one for every string output.
 
-    Raises DefinitionError if a column is no text, or there is none.
+    Raises DefinitionError if a declared column is not a string, or if there are no string columns.
     """
     schema = output_types(plan)
     texts = {name: Col(name) for name, dtype in schema.items() if dtype == TEXT}
@@ -118,39 +118,41 @@ def token_columns(
         expr = over_outputs(plan, _plain(declared))
         if _checked(name, expr, schema, plan.name) != TEXT:
             raise DefinitionError(
-                f"column {name!r} is not a text, and a text model reads nothing else",
-                "Leave it out, or turn it into a text with cast(str).",
+                f"column {name!r} is not a string, but text models only accept strings",
+                "Remove the column, or convert it with cast(str).",
             )
         matrix.append(MatrixColumn(name, expr, length, tokenizer=tokenizer))
     if not matrix:
-        raise DefinitionError(f"service {plan.name!r} has no text", "Add a feature that is one.")
+        raise DefinitionError(
+            f"service {plan.name!r} has no text features", "Add a string feature."
+        )
     return tuple(matrix)
 
 
 def numeric_outputs(plan: ServicePlan, rows: pa.Table | None) -> tuple[MatrixColumn, ...]:
-    """A column for each output of numbers or bools, or of lists of them."""
+    """Returns a column for each numeric or boolean output, including lists."""
     return _columns(plan, _readable(plan, None), rows, None)
 
 
 def _readable(
-    plan: ServicePlan, train: pa.Table | None, most_categories: int = MOST_CATEGORIES
+    plan: ServicePlan, train: pa.Table | None, max_categories: int = MOST_CATEGORIES
 ) -> dict[str, Expr]:
-    """The outputs of numbers, bools, lists of them, and texts that are categories."""
+    """Returns the numeric, boolean, list and categorical outputs."""
     readable = {
         name: dtype in (*NUMERIC, *LISTS)
-        or (dtype == TEXT and _repeats(train, name, most_categories))
+        or (dtype == TEXT and _repeats(train, name, max_categories))
         for name, dtype in output_types(plan).items()
     }
     return {name: Col(name) for name, is_readable in readable.items() if is_readable}
 
 
-def _repeats(train: pa.Table | None, name: str, most_categories: int) -> bool:
+def _repeats(train: pa.Table | None, name: str, max_categories: int) -> bool:
     """Whether most values of a text column are among its categories."""
     if train is None:
         return False
     values = _column(train, name).drop_null()
-    known = pc.is_in(values, pa.array(frequent_texts(values, most_categories), pa.string()))
-    return 2 * (pc.sum(known).as_py() or 0) > len(values)
+    is_category = pc.is_in(values, pa.array(frequent_texts(values, max_categories), pa.string()))
+    return 2 * (pc.sum(is_category).as_py() or 0) > len(values)
 
 
 def category_sizes(columns: Sequence[MatrixColumn]) -> tuple[int, ...]:
@@ -163,7 +165,7 @@ def category_sizes(columns: Sequence[MatrixColumn]) -> tuple[int, ...]:
 
 
 def category_codes(columns: Sequence[MatrixColumn]) -> dict[str, dict[str, int]]:
-    """The code of each text, for the columns that have categories."""
+    """Returns a mapping from string to code for each categorical column."""
     return {
         column.name: {text: code for code, text in enumerate(column.categories)}
         for column in columns
@@ -172,7 +174,7 @@ def category_codes(columns: Sequence[MatrixColumn]) -> dict[str, dict[str, int]]
 
 
 def text_readers(columns: Sequence[MatrixColumn]) -> dict[str, ReadTexts]:
-    """Functions that turn texts into their part of the matrix, for the columns of tokens."""
+    """Returns a function for each tokenized column that converts strings to matrix inputs."""
 
     def reader(column: MatrixColumn) -> ReadTexts:
         return lambda texts: narrowed(_inputs(column, pa.array(texts, pa.string())))
@@ -181,7 +183,7 @@ def text_readers(columns: Sequence[MatrixColumn]) -> dict[str, ReadTexts]:
 
 
 def text_outputs(columns: Sequence[MatrixColumn]) -> dict[str, tuple[str, ...]]:
-    """The service's texts that a model reads as they are, with their categories."""
+    """Returns the categories of each string output that the model reads unchanged."""
     return {
         column.expr.name: column.categories
         for column in columns
@@ -215,7 +217,7 @@ def compile_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareR
 def computed_rows(
     plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
 ) -> PrepareRows:
-    """Returns a function that computes the columns of rows, and converts them by ``to_matrix``."""
+    """Returns a function that evaluates the columns for rows and applies ``to_matrix``."""
     names = list(output_types(plan))
     if all(isinstance(column.expr, Col) for column in columns):
         indexes = [names.index(column.expr.name) for column in columns]  # type: ignore[attr-defined]
@@ -246,7 +248,7 @@ def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Prepare
 
 
 def matrix_of_columns(columns: Sequence[MatrixColumn], values: Sequence[pa.Array]) -> Floats:
-    """The matrix of columns whose values are already computed, in float64."""
+    """Builds a float64 matrix from precomputed column values."""
     return np.hstack([_inputs(*pair) for pair in zip(columns, values, strict=True)])
 
 
@@ -264,7 +266,7 @@ def _columns(
     columns: Mapping[str, Expr],
     rows: pa.Table | None,
     train: pa.Table | None,
-    most_categories: int = MOST_CATEGORIES,
+    max_categories: int = MOST_CATEGORIES,
 ) -> tuple[MatrixColumn, ...]:
     schema, matrix = output_types(plan), []
     for name, declared in columns.items():
@@ -274,53 +276,53 @@ def _columns(
         categories = None
         if dtype == TEXT:
             texts = None if train is None else computed(expr, schema, train)
-            categories = () if texts is None else frequent_texts(texts, most_categories)
+            categories = () if texts is None else frequent_texts(texts, max_categories)
         if length != 0 or rows is None:
             matrix.append(MatrixColumn(name, expr, length, categories))
     return tuple(matrix)
 
 
 def computed(expr: Expr, schema: Mapping[str, DType], rows: pa.Table) -> pa.Array:
-    """The values of an expression over the columns of a table."""
+    """Evaluates an expression over a table."""
     arrays = {name: _column(rows, name) for name in expr.names()}
     time = pa.nulls(rows.num_rows, pa.timestamp("us", tz="UTC"))
     return compile_columns(expr, schema)(arrays, time).values
 
 
-def frequent_texts(values: pa.Array, most: int) -> tuple[str, ...]:
-    """The texts that occur repeatedly, the most frequent first."""
+def frequent_texts(values: pa.Array, limit: int) -> tuple[str, ...]:
+    """Returns the strings that occur more than once, most frequent first."""
     counts = pc.value_counts(values.drop_null())
     pairs = zip(counts.field("counts").to_pylist(), counts.field("values").to_pylist(), strict=True)
-    kept = sorted((-count, text) for count, text in pairs if count >= _LEAST_ROWS)
-    return tuple(text for _, text in kept[:most])
+    ranking = sorted((-count, text) for count, text in pairs if count >= _LEAST_ROWS)
+    return tuple(text for _, text in ranking[:limit])
 
 
 def _length(plan: ServicePlan, output: str, rows: pa.Table | None) -> int:
-    """The maximum length of a list, by its definition or else in these rows."""
+    """Returns a list's maximum length from its definition, falling back to ``rows``."""
     for view in plan.views:
         for feature, aggregation in view.aggregations.items():
-            most = aggregation.k or len(aggregation.quantiles)
-            if most and output == f"{view.role}__{feature}":
-                return most
+            max_length = aggregation.k or len(aggregation.quantiles)
+            if max_length and output == f"{view.role}__{feature}":
+                return max_length
     return 0 if rows is None else pc.max(pc.list_value_length(_column(rows, output))).as_py() or 0
 
 
 def _checked(name: str, expr: Expr, schema: Mapping[str, DType], service: str) -> DType:
-    place = f"column {name!r}"
+    subject = f"column {name!r}"
     if any(isinstance(node, QueryTime) for node in walk(expr)):
         raise DefinitionError(
-            f"{place} reads query_time()", "Compute it in a feature view instead."
+            f"{subject} reads query_time()", "Compute it in a feature view instead."
         )
     for output in expr.names():
         if output not in schema:
             raise DefinitionError(
-                f"{place} reads {output!r}, which service {service!r} does not return",
+                f"{subject} reads {output!r}, which service {service!r} does not return",
                 did_you_mean(output, schema, "outputs"),
             )
     dtype = infer(expr, schema)
     if dtype not in (*NUMERIC, TEXT) and not (dtype in LISTS and isinstance(expr, Col)):
         raise DefinitionError(
-            f"{place} has type {dtype}, which a model cannot read",
+            f"{subject} has type {dtype}, which a model cannot read",
             "Convert it to a number: compare it, or use hash_bucket(), length() or cast().",
         )
     return dtype
@@ -361,7 +363,7 @@ def _or_null(step: Callable[[Mapping[str, Any], int], Any]) -> Callable[[Mapping
 
 
 def matrix_of_rows(rows: Sequence[Values]) -> Matrix:
-    """Converts rows of numbers, bools and None."""
+    """Converts rows of numbers, bools and None to a float32 matrix."""
     if native is not None and rows:
         matrix = np.empty((len(rows), len(rows[0])), np.float32)
         native.fill(list(rows), matrix)
@@ -371,45 +373,48 @@ def matrix_of_rows(rows: Sequence[Values]) -> Matrix:
 
 
 def _coded(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> PrepareRows:
-    """Replaces the texts in rows by their places among the categories, or by their tokens."""
-    known = category_codes(columns)
+    """Wraps ``to_matrix`` to replace strings with category codes or tokens first."""
+    codebooks = category_codes(columns)
     codes: list[tuple[int, Callable[[Any], object]]]
-    codes = [(i, code_of(known[one.name])) for i, one in enumerate(columns) if one.name in known]
+    codes = [
+        (i, code_of(codebooks[column.name]))
+        for i, column in enumerate(columns)
+        if column.name in codebooks
+    ]
     codes += [
-        (i, tokenizer_of(one.tokenizer, one.length or 0))
-        for i, one in enumerate(columns)
-        if one.tokenizer
+        (i, tokenizer_of(column.tokenizer, column.length or 0))
+        for i, column in enumerate(columns)
+        if column.tokenizer
     ]
 
     def prepare(rows: Sequence[Values]) -> Matrix:
         coded = [list(row) for row in rows]
         for row in coded:
-            for place, code in codes:
-                row[place] = code(row[place])
+            for index, code in codes:
+                row[index] = code(row[index])
         return to_matrix(coded)
 
     return prepare
 
 
 def code_of(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
-    """A function that returns the code of a text: None for none, and NaN if it has no code."""
+    """Returns a function that maps a string to its code, None to None, and unknowns to NaN."""
     other = codes.get(OTHER, UNKNOWN)
     return lambda text: None if text is None else codes.get(text, other)
 
 
 @lru_cache(maxsize=32)
-def tokenizer_of(data: str, most: int) -> Tokenize:
-    """A function that returns the numbers of at most so many tokens, None for a missing text.
+def tokenizer_of(data: str, max_length: int) -> Tokenize:
+    """Returns a function that maps a string to at most ``max_length`` token IDs, and None to None.
 
-    ``data`` is the JSON text of a tokenizer, as in the ``tokenizer.json`` of pretrained models.
-    Raises DamagedData if it is none.
+    ``data`` is the content of a ``tokenizer.json`` file. Raises DamagedData if it cannot be loaded.
     """
     try:
         from tokenizers import Tokenizer
 
         tokenizer = Tokenizer.from_str(data)
         tokenizer.no_padding()
-        tokenizer.enable_truncation(most)
+        tokenizer.enable_truncation(max_length)
         tokenizer.encode("")
     except Exception as error:  # the library raises no narrower type
         raise DamagedData(
@@ -423,11 +428,11 @@ def tokenizer_of(data: str, most: int) -> Tokenize:
 
 
 def error_types(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> list[type[FeatureError]]:
-    """The error of a request for each column, if the model cannot read its value."""
+    """Returns the error type to raise for each column if the model cannot read its value."""
     requested = {
         f"{part.view.name}__{feature}" for part in plan.requests for feature in part.features
     }
-    # Clients can correct only the values that they send. For others, a model's fallback answers.
+    # Clients can correct only the values that they send. For others, the fallback is used.
     return [BadInput if requested.intersection(c.expr.names()) else DamagedData for c in columns]
 
 
@@ -478,7 +483,7 @@ def _check_length(
     if items > (column.length or 0):
         raise error(
             f"a list in {column.name!r} has {items} items, but at most {column.length} in training",
-            "Shorten it, or train the model again with longer lists.",
+            "Shorten the list, or retrain the model with longer lists.",
         )
 
 
@@ -500,7 +505,7 @@ def _column(table: pa.Table, name: str) -> pa.Array:
 def input_values(table: pa.Table, name: str, categories: tuple[str, ...] | None = None) -> Floats:
     """The values of a numeric output, or of one item of a list, such as ``view__feature[3]``.
 
-    The values of a text are its places among ``categories``, as in the matrix.
+    Strings are converted to their indexes in ``categories``, as in the matrix.
     """
     if categories is not None:
         return as_floats(_codes(table.column(name), categories))

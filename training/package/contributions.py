@@ -1,9 +1,9 @@
-"""What each column of a model adds to its scores.
+"""Computes each column's contribution to a model's scores.
 
-Trees have exact SHAP values, which their library computes. For any other model they are sampled:
-columns of a known row are replaced by those of the explained one, one after the other in random
-order, and each is credited with the change that it makes. See Štrumbelj and Kononenko, Explaining
-prediction models and individual predictions with feature contributions (2014).
+Tree libraries compute exact SHAP values. For other models they are sampled: a background row's
+columns are replaced with the explained row's in random order, and each column is credited with the
+change that it causes. See Štrumbelj and Kononenko, Explaining prediction models and individual
+predictions with feature contributions (2014).
 """
 
 from __future__ import annotations
@@ -24,19 +24,18 @@ from tondo.training.package.runtimes import FILES, Runtime
 from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
 
 ORDERS = 128
-"""The random orders of columns for each row, half of them the reverse of the others."""
+"""The number of column permutations sampled per row; half are the reverse of the others."""
 _TREES = ("lightgbm", "xgboost")
 _UNITS = {"logistic": "log-odds", "softmax": "log-odds", "exp": "logarithm"}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Contributions:
-    """What each column adds to the parts of the answer for some rows.
+    """Per-column contributions to each model output for a batch of rows.
 
-    ``values`` has shape (rows, parts, columns) and ``base``, which is what the model says before it
-    knows any column, (rows, parts). Their sum is ``total``. Both are in ``unit``, or in that of the
-    score if it is empty. ``error`` is the largest standard error of a sampled value, 0 for exact
-    ones.
+    ``values`` has shape (rows, parts, columns). ``base``, the expected output, has shape (rows,
+    parts). Both are in ``unit``, or in the score's unit if ``unit`` is empty. ``error`` is the
+    largest standard error of a sampled value, or 0 for exact values.
     """
 
     values: Floats
@@ -56,24 +55,24 @@ def contributions(package: Package, runtime: Runtime, matrix: Matrix) -> Contrib
     exact = _of_trees(package, matrix)
     if exact is None:
         return _sampled(runtime, matrix, package.prepare_table(package.samples()), columns)
-    each = np.stack([exact.values[:, :, places].sum(axis=2) for places in columns], axis=2)
-    return Contributions(each, exact.base, exact.unit)
+    values = np.stack([exact.values[:, :, span].sum(axis=2) for span in columns], axis=2)
+    return Contributions(values, exact.base, exact.unit)
 
 
 def library_of_trees(package: Package) -> ModuleType | None:
-    """The module that reads the trees of a package with the library that made them."""
+    """Returns the runtime module for a package's tree library, or None for other models."""
     if package.manifest.framework not in _TREES:
         return None
     return import_module(f"tondo.training.package.runtimes.{package.manifest.framework}")
 
 
 def gains(package: Package, inputs: int) -> Floats | None:
-    """The share of each input in what all splits have gained; None for a model without trees."""
+    """Returns each input's fraction of the total split gain, or None for non-tree models."""
     library = library_of_trees(package)
     if library is None:
         return None
-    gained: Floats = library.gains_of(_file(package), inputs)
-    return gained / (gained.sum() or 1.0)
+    split_gains: Floats = library.gains_of(_file(package), inputs)
+    return split_gains / (split_gains.sum() or 1.0)
 
 
 def _file(package: Package) -> Path:
@@ -81,7 +80,7 @@ def _file(package: Package) -> Path:
 
 
 def unit_of(package: Package) -> str:
-    """The unit of what trees add up, empty if it is that of the score."""
+    """Returns the unit of the trees' raw output, or "" if it is the score's unit."""
     library = library_of_trees(package)
     if library is not None:  # an imported model may have another objective than its family
         return _UNITS.get(library.transform_of(_file(package)), "")
@@ -89,17 +88,17 @@ def unit_of(package: Package) -> str:
 
 
 def inputs_of(package: Package) -> list[slice]:
-    """The places of each column of the model in the matrix; those of a list are several."""
-    places, start = [], 0
+    """Returns each model column's slice of the matrix; a list spans several inputs."""
+    slices, start = [], 0
     for column in package.manifest.columns:
         end = start + (1 if column.length is None else column.length)
-        places.append(slice(start, end))
+        slices.append(slice(start, end))
         start = end
-    return places
+    return slices
 
 
 def feature_names(package: Package) -> list[str]:
-    """The names of the model's columns; those that are a feature as it is have its name."""
+    """Returns the model's column names, using ``view:feature`` for unmodified features."""
     refs = {output.column: output.ref for output in package.plan.outputs}
     return [
         refs[name] if isinstance(expr, Col) and expr.name == name else name
@@ -108,7 +107,7 @@ def feature_names(package: Package) -> list[str]:
 
 
 def _of_trees(package: Package, matrix: Matrix) -> Contributions | None:
-    """The exact values of every input; None if there are none for this kind of model."""
+    """Returns exact SHAP values per input, or None if the model does not support them."""
     library = library_of_trees(package)
     sizes = category_sizes(package.manifest.columns)
     values = None if library is None else library.contributions_of(_file(package), matrix, sizes)
@@ -118,11 +117,11 @@ def _of_trees(package: Package, matrix: Matrix) -> Contributions | None:
 
 
 def _sampled(
-    runtime: Runtime, matrix: Matrix, known: Matrix, columns: Sequence[slice]
+    runtime: Runtime, matrix: Matrix, background: Matrix, columns: Sequence[slice]
 ) -> Contributions:
-    """Values in the score's own unit, which add up to it exactly."""
+    """Estimates contributions by sampling. With the base, they sum exactly to the score."""
     random = np.random.default_rng(0)
-    rows = [_sampled_row(runtime, row, known, columns, random) for row in matrix]
+    rows = [_sampled_row(runtime, row, background, columns, random) for row in matrix]
     values, base, error = zip(*rows, strict=True)
     return Contributions(np.stack(values), np.stack(base), error=max(error))
 
@@ -130,17 +129,17 @@ def _sampled(
 def _sampled_row(
     runtime: Runtime,
     row: Matrix,
-    known: Matrix,
+    background: Matrix,
     columns: Sequence[slice],
     random: np.random.Generator,
 ) -> tuple[Floats, Floats, float]:
     orders = [random.permutation(len(columns)) for _ in range(ORDERS // 2)]
     orders = [order for each in orders for order in (each, each[::-1])]
-    starts = np.repeat(known[random.integers(0, len(known), ORDERS // 2)], 2, axis=0)
+    starts = np.repeat(background[random.integers(0, len(background), ORDERS // 2)], 2, axis=0)
     steps = np.repeat(starts[:, None], len(columns) + 1, axis=1)
     for mixed, order in zip(steps, orders, strict=True):
-        for place, column in enumerate(order, 1):
-            mixed[place:, columns[column]] = row[columns[column]]
+        for step, column in enumerate(order, 1):
+            mixed[step:, columns[column]] = row[columns[column]]
     scores = runtime.predict(steps.reshape(-1, len(row))).reshape(ORDERS, len(columns) + 1, -1)
     changes = np.diff(scores, axis=1)
     values = np.stack(

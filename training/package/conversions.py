@@ -1,4 +1,4 @@
-"""Decides whether a value survives the conversion to the type of an imported model's input."""
+"""Checks that values can be converted to an imported model's input types without loss."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Col, Expr
 
 _EXACT = {"float32": 2**24, "float64": 2**53}
-"""Each type holds all integers below its limit."""
+"""The limit below which each float type represents all integers exactly."""
 _CONVERT = (
     "Correct the value, or convert the column with columns= in model.py (floor, clip, fill_null) "
     "and import the model again."
 )
 _TOO_LARGE = {
-    "float32": "Call the model from a class for custom_model, which gets float64.",
-    "float64": "Make the column a text with cast(str), and parse it in a class for custom_model.",
+    "float32": "Call the model from a custom_model class, which receives float64.",
+    "float64": "Convert the column with cast(str), and parse it in a custom_model class.",
 }
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Conversion:
-    """How the values of ``source`` reach a model: in a matrix of ``via``, and then as ``dtype``.
+    """The conversion of ``source`` values to the matrix type ``via``, and then to ``dtype``.
 
     Both are names of NumPy types. The only change allowed is rounding to a float type. An integer
-    may be rounded only with ``allows_rounding``, for models that make a float of it anyway.
+    may be rounded only with ``allows_rounding``, for models that convert it to float anyway.
     """
 
     source: Expr
@@ -41,7 +41,7 @@ class Conversion:
     allows_rounding: bool = False
 
     def check(self, name: str, values: Iterable[Any], error: type[FeatureError] = BadInput) -> None:
-        """Raises ``error`` for the first value, or item of a list, that would become another."""
+        """Raises ``error`` for the first value or list item that the conversion would change."""
         is_whole, low, high = _range(self.dtype)
         largest = _range(self.via)[2]
         exact = math.inf if self.allows_rounding else _EXACT[self.via]
@@ -55,11 +55,11 @@ class Conversion:
                 if is_text and value.strip():
                     raise error(f"{name} has {value!r}, but the model reads a number", _CONVERT)
                 if not self.allows_missing:
-                    what = f"{name} has a missing value, but the model reads it as {self.dtype}"
-                    raise error(what, _CONVERT)
+                    message = f"{name} has a missing value, but the model reads it as {self.dtype}"
+                    raise error(message, _CONVERT)
             elif not low <= number <= high or (is_whole and number % 1):
-                what = f"{name} has {value!r}, but the model reads it as {self.dtype}"
-                raise error(what, _CONVERT)
+                message = f"{name} has {value!r}, but the model reads it as {self.dtype}"
+                raise error(message, _CONVERT)
             elif abs(number) > largest or (
                 is_whole and abs(number) >= exact and self._is_rounded(value, number)
             ):
@@ -87,7 +87,7 @@ def _range(dtype: str) -> tuple[bool, float, float]:
 
 
 def _parse(text: str) -> Any:
-    """The number that the feature language reads in a text; None if there is none."""
+    """Parses a number as the feature language does; returns None if the string is not numeric."""
     try:
         return _parser()({"text": text}, 0)
     except ValueStateError:

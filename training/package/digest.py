@@ -21,12 +21,12 @@ def file_digest(path: Path | str) -> str:
 
 
 def tree_digest(path: Path) -> str:
-    """The digest of a file, or of a folder: over the sorted paths and digests of its files."""
+    """Returns the digest of a file, or of a folder's sorted file paths and contents."""
     return _digest_of(path, sorted(_files(path))) if path.is_dir() else file_digest(path)
 
 
 def files_digest(root: Path, files: Iterable[Path]) -> str:
-    """One digest over some files below ``root``, relative paths included."""
+    """Returns a combined digest of files under ``root``, including their relative paths."""
     return _digest_of(root, (file.relative_to(root).as_posix() for file in files))
 
 
@@ -40,10 +40,10 @@ def _digest_of(root: Path, names: Iterable[str]) -> str:
     return hashlib.sha256("".join(lines).encode()).hexdigest()
 
 
-def _files(folder: Path | str, below: str = "") -> Iterator[str]:
+def _files(folder: Path | str, prefix: str = "") -> Iterator[str]:
     with os.scandir(folder) as entries:
         for entry in entries:
             if entry.is_dir(follow_symlinks=False):
-                yield from _files(entry.path, f"{below}{entry.name}/")
+                yield from _files(entry.path, f"{prefix}{entry.name}/")
             elif entry.is_file():
-                yield below + entry.name
+                yield prefix + entry.name

@@ -20,10 +20,10 @@ _HINT = (
 
 def prediction_failure(model: str, error: Exception) -> TondoError:
     """The error to report if a runtime raised ``error``: one line without a traceback."""
-    what = f"{model} failed: {reason(error)}"
+    message = f"{model} failed: {reason(error)}"
     if is_transient(error):
-        return Unfinished(what, BUSY_HINT)
-    return DamagedData(what, ENCODER_HINT if "unknown categor" in what.lower() else _HINT)
+        return Unfinished(message, BUSY_HINT)
+    return DamagedData(message, ENCODER_HINT if "unknown categor" in message.lower() else _HINT)
 
 
 def missing_signature(columns: Iterable[str], error: Exception) -> BadInput:

@@ -11,9 +11,9 @@ from tondo.features.language.expressions import Col
 from tondo.training.package.columns import MatrixColumn
 
 _ITEM = re.compile(r"(.+?)(?:\[(\d+)\]|[._](\d+))")
-"""An item of a list. XGBoost allows no brackets in names."""
+"""Matches the name of a list item. XGBoost does not allow brackets in names."""
 _MADE_UP = ("f", "Column_", "")
-"""What libraries put before the position of a column that has no name."""
+"""The prefixes that libraries use when generating names for unnamed columns."""
 _GENERIC = re.compile(
     r".*(input|feature|tensor|matrix|placeholder|onnx::|serving_default).*"
     r"|(l_)?([a-z]|xs|xb|in|inp|args?|batch|data|feats?|obs|rows?|samples?|src|values?|x_(in|train|test))?[\W\d_]*",
@@ -24,9 +24,9 @@ _SHOWN = 20
 
 
 def are_positions(names: Sequence[str]) -> bool:
-    """Whether a file has no names, or only those that libraries give to columns without any."""
-    made_up = ([f"{text}{place}" for place in range(len(names))] for text in _MADE_UP)
-    return not names or list(names) in made_up
+    """Returns whether column names are absent or auto-generated, such as f0 and f1."""
+    default_names = ([f"{prefix}{index}" for index in range(len(names))] for prefix in _MADE_UP)
+    return not names or list(names) in default_names
 
 
 def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
@@ -42,7 +42,7 @@ def is_generic(tensor: str) -> bool:
 def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> list[str]:
     """The columns that a model's only input tensor names; empty if it reads them by position.
 
-    ``width`` is its number of columns, 0 if it does not say.
+    ``width`` is its number of columns, or 0 if unspecified.
     """
     column = _spellings(columns).get(name)
     if column is None:
@@ -61,57 +61,59 @@ def match_columns(
     or ``feature`` if only one view has it. Raises BadInput for any other name, and then
     also lists the ``columns`` that the file lacks, but not the ``optional`` ones.
     """
-    known = _spellings([*columns, *optional])
-    places = [_place(name, known) for name in names]
-    read = list(dict.fromkeys(column for column, _ in filter(None, places)))
-    unknown = [name for name, place in zip(names, places, strict=True) if place is None]
-    missing = [column.name for column in columns if column not in read]
+    by_name = _spellings([*columns, *optional])
+    positions = [_place(name, by_name) for name in names]
+    used_columns = list(dict.fromkeys(column for column, _ in filter(None, positions)))
+    unknown = [name for name, position in zip(names, positions, strict=True) if position is None]
+    missing = [column.name for column in columns if column not in used_columns]
     if unknown:
         raise BadInput(
             f"the file has {listed(names)}, but the family has "
             f"{listed(column.name for column in (*columns, *optional))}"
             f"{_lacking('family', unknown)}{_lacking('file', missing)}",
-            "Give the file's columns the names of the family's, or declare those that the file "
+            "Rename the file's columns to match the family's, or declare those that the file "
             "reads as columns= in model.py. Nothing was registered.",
         )
-    sizes = Counter(column for column, _ in filter(None, places))
-    if places != [(column, item) for column in read for item in range(sizes[column])]:
+    sizes = Counter(column for column, _ in filter(None, positions))
+    if positions != [(column, item) for column in used_columns for item in range(sizes[column])]:
         raise BadInput(
             f"the items of a list are out of order in the file: {listed(names)}",
-            "Put the items of each list together, from its first to its last.",
+            "Keep each list's items adjacent and in index order.",
         )
-    return read
+    return used_columns
 
 
 def unused_columns(names: Iterable[str], columns: Sequence[MatrixColumn]) -> list[str]:
-    """The names of the family's columns that none of these names stands for."""
-    known = _spellings(columns)
-    read = {known[name].name for name in names if name in known}
-    return [column.name for column in columns if column.name not in read]
+    """Returns the names of the family's columns that ``names`` does not refer to."""
+    by_name = _spellings(columns)
+    used_columns = {by_name[name].name for name in names if name in by_name}
+    return [column.name for column in columns if column.name not in used_columns]
 
 
 def _spellings(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:
-    known = {column.name: column for column in columns}
+    by_name = {column.name: column for column in columns}
     copies = {c.expr.name: c for c in columns if isinstance(c.expr, Col)}
     features = Counter(output.partition("__")[2] for output in copies)
     for output, column in copies.items():
         view, _, feature = output.partition("__")
-        spelt = [output, f"{view}:{feature}", *([feature] if features[feature] == 1 else [])]
-        for name in spelt:
-            known.setdefault(name, column)
+        aliases = [output, f"{view}:{feature}", *([feature] if features[feature] == 1 else [])]
+        for name in aliases:
+            by_name.setdefault(name, column)
     # LightGBM replaces spaces in names, and skl2onnx all punctuation. That can make names equal.
     sanitized = {(re.sub(p, "_", c.name), c.name) for c in columns for p in (" ", r"\W")}
     counts = Counter(spelling for spelling, _ in sanitized)
-    return {spelling: known[name] for spelling, name in sanitized if counts[spelling] == 1} | known
+    return {
+        spelling: by_name[name] for spelling, name in sanitized if counts[spelling] == 1
+    } | by_name
 
 
-def _place(name: str, known: Mapping[str, MatrixColumn]) -> tuple[MatrixColumn, int] | None:
-    """The column of a name, and which of its inputs it is."""
-    column = known.get(name)
+def _place(name: str, by_name: Mapping[str, MatrixColumn]) -> tuple[MatrixColumn, int] | None:
+    """Resolves an input name to its column and item index, or None if it is unknown."""
+    column = by_name.get(name)
     if column is not None and column.length is None:
         return column, 0
     item = _ITEM.fullmatch(name)
-    column = known.get(item[1]) if item else None
+    column = by_name.get(item[1]) if item else None
     if item is None or column is None or column.length is None:
         return None
     return column, int(item[2] or item[3])
@@ -122,7 +124,7 @@ def _lacking(side: str, names: Sequence[str]) -> str:
 
 
 def listed(names: Iterable[str]) -> str:
-    """Names for a message; of a long list, only the first."""
-    every = list(names)
-    more = f" and {len(every) - _SHOWN} more" if len(every) > _SHOWN else ""
-    return ", ".join(every[:_SHOWN]) + more
+    """Joins names for a message, truncating long lists."""
+    all_names = list(names)
+    suffix = f" and {len(all_names) - _SHOWN} more" if len(all_names) > _SHOWN else ""
+    return ", ".join(all_names[:_SHOWN]) + suffix

@@ -28,7 +28,7 @@ _BOOLS = {"true": 1, "false": 0}
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FamilyRows:
-    """Rows of a family's service, which show what its columns hold."""
+    """Sample rows from a family's service, used to inspect its columns' values."""
 
     plan: ServicePlan
     table: pa.Table
@@ -47,14 +47,14 @@ class FamilyRows:
 
 
 def as_numbers(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
-    """The column for a model that reads numbers. Raises BadInput for texts that are not numbers."""
+    """Converts a column to numbers. Raises BadInput if it contains non-numeric strings."""
     if rows.dtype(column) != TEXT:
         return column
     numbers = replace(column, expr=column.expr.cast(float), categories=None)
     words = rows.values(column).filter(pc.is_null(rows.values(numbers))).drop_null()
     if words := [text for text in pc.unique(words).to_pylist() if text.strip()]:
         raise BadInput(
-            f"the model reads {column.name} as numbers, but the family has texts like "
+            f"the model reads {column.name} as numbers, but the family has strings like "
             f"{words[0]!r}, and the model does not say which number stands for which category",
             "Save the encoder with the model in a scikit-learn pipeline, or compute the numbers "
             "with columns= in model.py.",
@@ -71,7 +71,7 @@ def as_type(
     allows_missing: bool = True,
     allows_rounding: bool = False,
 ) -> MatrixColumn:
-    """The column for a model that reads numbers of a NumPy type; see ``Conversion``.
+    """Converts a column to a NumPy number type; see ``Conversion``.
 
     Raises BadInput if that would change one of the family's values.
     """
@@ -83,13 +83,13 @@ def as_type(
 
 
 def as_texts(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
-    """The column for a model that reads texts. Raises BadInput unless it has texts or integers."""
+    """Converts a column to strings. Raises BadInput unless it holds strings or integers."""
     dtype = rows.dtype(column)
     if dtype not in (TEXT, "int"):
         raise BadInput(
             f"the model reads {column.name} as text, but the family has values of type {dtype}, "
             "which can be written in several ways",
-            "Compute the text that the model was fitted on, with columns= in model.py.",
+            "Compute the strings that the model was fitted on, with columns= in model.py.",
         )
     return column if dtype == TEXT else replace(column, expr=column.expr.cast(str))
 
@@ -97,7 +97,7 @@ def as_texts(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
 def as_categories(
     column: MatrixColumn, categories: Sequence[Any], rows: FamilyRows
 ) -> MatrixColumn:
-    """The column as text, with a text for each of the model's categories, in their order.
+    """Converts a column to strings that match the model's categories, in the model's order.
 
     Raises BadInput if the column cannot hold these categories.
     """
@@ -111,8 +111,8 @@ def as_categories(
         dtype = "int" if all(isinstance(each, int) for each in categories) else "float"
         expr = expr.cast(dtype)
     values = [_converted(each, dtype) if dtype in NUMERIC else None for each in categories]
-    known = [value for value in values if value is not None]
-    if known:
+    valid_values = [value for value in values if value is not None]
+    if valid_values:
         table = pa.table({"value": pa.array(values, to_arrow(dtype))})
         keys = computed(_as_text(Col("value"), dtype), {"value": dtype}, table).to_pylist()
         # A category that the column cannot hold still takes up its code.
@@ -133,7 +133,7 @@ def _as_text(expr: Expr, dtype: DType) -> Expr:
 
 
 def _converted(category: Any, dtype: DType) -> float | None:
-    """A category as a value of a numeric type; None if there is no such value."""
+    """Converts a category to a numeric type, or returns None if that is not possible."""
     if isinstance(category, str):
         category = _BOOLS.get(category.lower(), category)
     with suppress(TypeError, ValueError, OverflowError):

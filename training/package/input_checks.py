@@ -1,4 +1,4 @@
-"""Applies the checks of a model's conversions to tables and to the rows of requests."""
+"""Validates tables and request rows against a model's input conversions."""
 
 from __future__ import annotations
 
@@ -41,19 +41,22 @@ def check_table(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Ta
 def checking_tables(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareTable
 ) -> PrepareTable:
-    """Wraps ``prepare`` so that it refuses values which a conversion would change."""
+    """Wraps ``prepare`` to reject tables with values that a conversion would change."""
 
-    def checked(table: pa.Table) -> Matrix:
+    def check_and_prepare(table: pa.Table) -> Matrix:
         check_table(plan, columns, table)
         return prepare(table)
 
-    return checked
+    return check_and_prepare
 
 
 def checking_rows(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareRows
 ) -> PrepareRows:
-    """Like ``checking_tables``, for rows. At least one column must have a conversion."""
+    """Wraps ``prepare`` to reject rows with values that a conversion would change.
+
+    At least one column must have a conversion.
+    """
     conversions = {column.name: column.conversion for column in columns if column.conversion}
     sources = [MatrixColumn(name, conversion.source) for name, conversion in conversions.items()]
     checks = list(zip(conversions.items(), error_types(plan, sources), strict=True))
@@ -64,8 +67,8 @@ def checking_rows(
 
     check_sources = computed_rows(plan, sources, check)
 
-    def checked(rows: Sequence[Values]) -> Matrix:
+    def check_and_prepare(rows: Sequence[Values]) -> Matrix:
         check_sources(rows)
         return prepare(rows)
 
-    return checked
+    return check_and_prepare

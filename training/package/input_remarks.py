@@ -1,4 +1,4 @@
-"""Remarks on inputs that an imported model may misread, whatever its file format is."""
+"""Warnings about inputs that an imported model may misread, for any file format."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _USUAL_UNKNOWN_SHARE = 0.05
 
 
 def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = "") -> str:
-    """Says which columns a model gets by position; "" if they cannot be mixed up.
+    """Returns a warning that lists the columns passed by position, or "" if unambiguous.
 
     ``tensor`` is the name of its only input. Raises BadInput if that names another feature.
     """
     if len(columns) != 1:
         order = listed(column.name for column in columns)
-        return f"no names of its inputs were found, so it gets them in this order: {order}"
+        return f"no input names were found, so it gets them in this order: {order}"
     if is_generic(tensor):
         return ""
     (column,), name = columns, tensor.replace(":", "__")
@@ -38,7 +38,7 @@ def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: 
 def unknown_categories_remark(
     column: MatrixColumn, categories: Iterable[Any], rows: FamilyRows
 ) -> str:
-    """A remark if the model does not know many rows' values, or knows them in another case."""
+    """Returns a warning if many values are unknown to the model, or differ only in case."""
     known = set(categories)
     pairs = rows.values(column).drop_null().value_counts().to_pylist()
     counts = Counter({each["values"]: each["counts"] for each in pairs})

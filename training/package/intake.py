@@ -1,4 +1,4 @@
-"""Imports model files that were trained elsewhere, after testing them in a child process."""
+"""Imports externally trained model files after testing them in a child process."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ KINDS = {
 }
 """The framework for each file extension."""
 _ALL_SCORES = Answer("embedding", width=1)
-"""An answer for which a runtime returns all scores of a row."""
+"""An output description that makes a runtime return all of a row's scores."""
 _EXTREME = 1e30
 _TORCH_SUFFIXES = (".bin", ".ckpt", ".pt", ".pt2", ".pth")
 _TORCH_HINT = (
@@ -45,7 +45,7 @@ _ANY_WIDTH = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class FileInputs:
-    """The names of a model file's inputs, if it has any, and their number, 0 if it is unknown.
+    """A model file's input names (if any) and input count (0 if unknown).
 
     If all inputs are in one tensor, ``tensor`` is its name.
     """
@@ -57,7 +57,7 @@ class FileInputs:
 
 @dataclass(frozen=True, slots=True)
 class GivenModel:
-    """An imported model that can be packaged: the file that its runtime reads, as bytes."""
+    """An imported model that is ready to package: its framework and its file content."""
 
     framework: str
     content: bytes
@@ -65,15 +65,19 @@ class GivenModel:
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """What a model must fit: the number of columns, and its answer.
+    """The inputs and outputs that an imported model must match.
 
-    ``fill`` has a value for each column that takes the place of missing ones, for models that
-    cannot read those: in every column, or with ``fills_as_needed`` only in those where the model
-    would have no answer. ``categories`` has the number of categories in each column, 0 for numbers.
-    ``classes`` are the indexes of the model's classes in the order of the answer, and
-    ``has_classes`` says that the file names them. ``missing_texts`` has what an ONNX model reads
-    for a missing text, by input. ``rounds`` are those of XGBoost to keep, as in ``rewrite``.
-    ``outputs`` are those of an ONNX model to serve; by default, their names decide.
+    Attributes:
+        columns: The number of input columns.
+        answer: The kind and shape of the output.
+        fill: A replacement for missing values in each column.
+        fills_as_needed: Fill only the columns that the model cannot predict without.
+        categories: The number of categories in each column, 0 for numbers.
+        classes: The model's class indexes, in the family's order.
+        has_classes: Whether the file names its classes.
+        missing_texts: The placeholder for a missing string in each ONNX input.
+        rounds: The number of XGBoost rounds to retain; see ``rewrite``.
+        outputs: The ONNX outputs to serve; selected by name if empty.
     """
 
     columns: int
@@ -92,7 +96,7 @@ def take_in(path: Path, expected: Expected) -> GivenModel:
     """Checks a model file in a child process, and scores some rows with it.
 
     Raises NotFound, BadInput if no runtime reads this type of file, and DamagedData with the reason
-    if the file is damaged, malicious or made for other columns.
+    if the file is damaged, malicious or expects different columns.
     """
     content = _ask(path, orjson.dumps(asdict(expected)).decode())
     return GivenModel(KINDS[path.suffix.lower()], content)
@@ -101,7 +105,7 @@ def take_in(path: Path, expected: Expected) -> GivenModel:
 def inputs_of(path: Path) -> FileInputs:
     """Checks the structure of a model file in a child process, and reads its inputs.
 
-    Raises as ``take_in``. Afterwards it is safe to read the file as plain data.
+    Raises the same errors as ``take_in``. A file that passes is safe to parse.
     """
     data = orjson.loads(_ask(path))
     return FileInputs(tuple(data["names"]), data["count"], data["tensor"])
@@ -116,7 +120,7 @@ def _ask(path: Path, *arguments: str) -> bytes:
             else f"Save it as one of {', '.join(KINDS)}, or with joblib as .joblib.",
         )
     if not path.is_file():
-        raise NotFound(f"there is no file {path}")
+        raise NotFound(f"file {path} not found")
     try:
         return with_retries(
             lambda: ask_child(f"{__name__}:_in_child", str(path.absolute()), *arguments)
@@ -124,7 +128,7 @@ def _ask(path: Path, *arguments: str) -> bytes:
     except Unfinished as error:
         raise Unfinished(f"{path.name} could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:
-        hint = error.hint or "Save it again with the library that made it. Nothing was registered."
+        hint = error.hint or "Save it again with the original library. Nothing was registered."
         if KINDS[path.suffix.lower()] == "torch" and "module" in error.what:
             hint = _TORCH_HINT
         raise DamagedData(
@@ -134,7 +138,7 @@ def _ask(path: Path, *arguments: str) -> bytes:
 
 
 def named(path: Path) -> list[str]:
-    """Reads the names in a model file. Call it only in a child process."""
+    """Reads a model file's input names. Call this only in a child process."""
     kind = KINDS[path.suffix.lower()]
     if kind == "onnx":
         from tondo.training.package.onnx_inputs import named_inputs
@@ -147,7 +151,7 @@ def named(path: Path) -> list[str]:
     try:
         return list(read_booster(path)["learner"].get("feature_names", ()))
     except (LookupError, TypeError, ValueError, AttributeError, DamagedData):
-        return []  # the check of its structure says what is wrong with the file
+        return []  # the structure check reports the problem
 
 
 def inspected(path: Path) -> FileInputs:
@@ -174,7 +178,7 @@ def tried(path: Path, expected: Expected) -> bytes:
     """Tests a model and returns the file for its runtime. Call it only in a child process."""
     kind = KINDS[path.suffix.lower()]
     if expected.fill is not None and kind != "onnx":
-        raise DamagedData(f"{kind} models read missing values themselves", "Leave out --fill.")
+        raise DamagedData(f"{kind} models handle missing values natively", "Remove --fill.")
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / FILES[kind]
         if kind == "onnx":
@@ -193,10 +197,10 @@ def _write_native(kind: str, path: Path, file: Path, expected: Expected) -> None
         from tondo.training.package.runtimes.xgboost import rewrite
 
         learner = read_booster(path)["learner"]
-        coded = {index for index, size in enumerate(expected.categories) if size}
-        if xgboost_files.category_splits(learner) - coded:
+        categorical = {index for index, size in enumerate(expected.categories) if size}
+        if xgboost_files.category_splits(learner) - categorical:
             raise DamagedData(
-                "it splits by category, and does not say what its codes mean",
+                "it splits by category but does not store the category names",
                 "Fit it on pandas categories with XGBoost 3.1 or later, which saves their names.",
             )
         fits = xgboost_files.scores_per_row(learner) == len(classes)
@@ -210,7 +214,7 @@ def _write_native(kind: str, path: Path, file: Path, expected: Expected) -> None
 
 
 def _checked_onnx(path: Path, folder: Path, expected: Expected) -> bytes:
-    """The model with one input, after checking its structure."""
+    """Merges an ONNX model's inputs into one, validates it, and returns its bytes."""
     from tondo.training.package.onnx_inputs import with_one_input
 
     content = with_one_input(path.read_bytes(), expected.columns, expected.missing_texts)
@@ -232,7 +236,7 @@ def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
         file.write_bytes(content)
     row = np.zeros((1, expected.columns), np.float32)
     width = _scores(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
-    # The runtime reads the last of several scores: that of the positive class of two.
+    # The runtime reads the last score, which is the positive class of a binary model.
     is_binary = answer.kind == "probability" and (width == 2 or expected.has_classes)
     if width != (len(answer.names) or 1) and not is_binary:
         raise _wrong_width(width, answer)
@@ -241,7 +245,7 @@ def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
 
 
 def _needed_fill(path: Path, folder: Path, expected: Expected) -> tuple[float, ...]:
-    """The fill for the inputs without which an ONNX model has no answer, and NaN for the others."""
+    """Returns fill values for the ONNX inputs that cannot be missing, and NaN for the rest."""
     from tondo.training.package.onnx_inputs import input_columns
 
     fill = np.array(expected.fill, np.float32)
@@ -253,16 +257,16 @@ def _needed_fill(path: Path, folder: Path, expected: Expected) -> tuple[float, .
 
 
 def _refuse_unsupported(kind: str, path: Path) -> None:
-    """Raises DamagedData for models that their library can save, but nobody can read alone."""
+    """Raises DamagedData for custom LightGBM objectives and linear XGBoost boosters."""
     content = path.read_bytes()
     if kind == "lightgbm" and b"\nfeature_names=" in content and b"\nobjective=" not in content:
-        what = "it has an objective of its own, so its file does not say what its scores mean"
+        message = "it uses a custom objective, so its scores cannot be interpreted"
     elif kind == "xgboost" and b"gblinear" in content:
-        what = "linear boosters (gblinear) have no runtime here"
+        message = "linear boosters (gblinear) are not supported"
     else:
         return
     raise DamagedData(
-        what, "Save the model as ONNX, or train it with a built-in objective and trees."
+        message, "Save the model as ONNX, or train it with a built-in objective and trees."
     )
 
 
@@ -272,12 +276,14 @@ def _try(runtime: Runtime, expected: Expected) -> None:
     scores = _scores(runtime, matrix)
     if scores.shape != answer.shape(len(matrix)):
         raise _wrong_width(scores.size // len(matrix), answer)
-    # Without the extreme rows, which would spoil all scores of a model that mixes its rows.
-    gaps = matrix[np.isnan(matrix).any(axis=1) & ~(np.abs(matrix) > _EXTREME).any(axis=1)]
-    if not np.isfinite(_scores(runtime, gaps)).all():
+    # Skip extreme rows: they would corrupt every score of a model that mixes rows in a batch.
+    incomplete_rows = matrix[
+        np.isnan(matrix).any(axis=1) & ~(np.abs(matrix) > _EXTREME).any(axis=1)
+    ]
+    if not np.isfinite(_scores(runtime, incomplete_rows)).all():
         raise DamagedData(
             "its score for a row with missing values is not a number",
-            "Put the medians of the training rows in their place: --fill median"
+            "Replace missing values with the training medians: --fill median"
             if expected.fill is None or expected.fills_as_needed
             else "Import the model that it was converted from, saved with joblib.",
         )
@@ -286,7 +292,7 @@ def _try(runtime: Runtime, expected: Expected) -> None:
 def _scores(runtime: Runtime, matrix: Matrix) -> Floats:
     try:
         return runtime.predict(matrix)
-    except Exception as error:  # each library has errors of its own
+    except Exception as error:  # each library raises different error types
         if "unknown category" not in str(error).lower():
             raise DamagedData(f"it cannot predict: {reason(error)}") from error
         raise DamagedData(
@@ -297,14 +303,14 @@ def _scores(runtime: Runtime, matrix: Matrix) -> Floats:
 
 def _wrong_width(width: int, answer: Answer) -> DamagedData:
     return DamagedData(
-        f"it returns {width} numbers for a row, but an answer of {answer.kind} has "
+        f"it returns {width} numbers for a row, but a {answer.kind} output has "
         f"{len(answer.names) or 1}",
-        "Set answer= of the family's model.py to what the model returns.",
+        "Set answer= in the family's model.py to match the model's output.",
     )
 
 
 def _in_child(path: str, expected: str = "") -> bytes:
-    """What the child process does."""
+    """Runs in the child process: inspects the file, or tests it if ``expected`` is given."""
     if not expected:
         return orjson.dumps(inspected(Path(path)))
     data = orjson.loads(expected)

@@ -1,4 +1,4 @@
-"""Reads the categories and thresholds in a model file of LightGBM, and edits it, as plain text."""
+"""Parses and edits LightGBM model files as plain text."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ _LARGEST = float(np.finfo(np.float32).max)
 
 
 def field(text: str, name: str) -> list[str]:
-    """The words of the first line ``name=…``; empty without such a line."""
+    """Returns the values on the first ``name=…`` line, or [] if there is no such line."""
     line = re.search(rf"^{name}=(.*)$", text, re.MULTILINE)
     return [word for word in line[1].strip().split(" ") if word] if line else []
 
 
 def quantile_levels(text: str) -> list[float]:
-    """The level of a model's quantile; empty if the file has none."""
+    """Returns a quantile model's level as a one-item list, or [] for other models."""
     level = re.search(r"^\[alpha: ([\d.]+)\]", text, re.MULTILINE)
     return [float(level[1])] if level and field(text, "objective")[:1] == ["quantile"] else []
 
@@ -60,7 +60,7 @@ def split_thresholds(text: str) -> dict[int, Floats]:
 def stored_categories(
     text: str, columns: Sequence[MatrixColumn | None], rows: FamilyRows
 ) -> dict[int, list[Any]]:
-    """The pandas categories of each input that has some.
+    """Returns the pandas categories of each categorical input, by input index.
 
     ``columns`` has the family's column for each input, None if a pipeline computes it. The file
     lists the categories in the order of their inputs, but does not name those, and it treats
@@ -74,30 +74,30 @@ def stored_categories(
     declared = [index for index, info in enumerate(ranges) if info[0] != "[" and info != "none"]
     is_text = {i for i, column in enumerate(columns) if column and not _is_numeric(column, rows)}
 
-    def fits(index: int, categories: Sequence[Any], share: float) -> bool:
-        """Whether more than a share of the input's distinct values are among the categories."""
+    def fits(index: int, categories: Sequence[Any], fraction: float) -> bool:
+        """Whether the fraction of distinct values among the categories exceeds the minimum."""
         column = columns[index]
         if not _could_be_codes(ranges[index], len(categories)):
             return False
         if column is None or rows.dtype(column) not in (*NUMERIC, TEXT):
-            return column is None and share < 0
+            return column is None and fraction < 0
         try:
             converted = as_categories(column, categories, rows)
         except BadInput:
             return False
         values = set(rows.distinct(converted))
-        return len(values.intersection(converted.categories or ())) > share * max(len(values), 1)
+        return len(values.intersection(converted.categories or ())) > fraction * max(len(values), 1)
 
     required, thresholds = is_text.union(declared), split_thresholds(text)
 
     def has_all_codes(index: int, count: int) -> bool:
-        """Whether an input was fitted on the whole numbers below ``count``."""
+        """Whether an input was fitted on the integers below ``count``."""
         doubled = 2 * thresholds.get(index, np.empty(0))
         is_whole = len(doubled) > 0 and np.allclose(doubled, doubled.round())
         return is_whole and ranges[index] == f"[0:{count - 1}]"
 
-    def is_candidate(index: int, categories: Sequence[Any], share: float) -> bool:
-        """Any flag fits the labels 0, 1, 2, …, so it yields to an input that had all of them."""
+    def is_candidate(index: int, categories: Sequence[Any], fraction: float) -> bool:
+        """Like ``fits``, but prefers inputs with every code, since any flag fits 0, 1, 2, …."""
         count = len(categories)
         is_numbered = list(categories) == list(range(count))
         if is_numbered and index not in required and ranges[index] != f"[0:{count - 1}]":
@@ -105,19 +105,20 @@ def stored_categories(
             unbinned = sum(fits(i, categories, -1) and not fits(i, categories, 0.5) for i in rivals)
             if unbinned >= sum(len(each) == count for each in lists):
                 return False
-        return fits(index, categories, share)
+        return fits(index, categories, fraction)
 
     # From the strongest evidence to the weakest. In the last, some inputs were raw codes.
-    for needed, share in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
-        ways = _assignments(lists, len(ranges), needed, partial(is_candidate, share=share))
-        if len(ways) == 1:
-            return dict(zip(ways[0], lists, strict=True))
-        if ways:
+    for needed, fraction in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
+        accepts = partial(is_candidate, fraction=fraction)
+        matches = _assignments(lists, len(ranges), needed, accepts)
+        if len(matches) == 1:
+            return dict(zip(matches[0], lists, strict=True))
+        if matches:
             break
-    shown = "; ".join(", ".join(map(str, categories[:3])) + ", …" for categories in lists[:5])
+    preview = "; ".join(", ".join(map(str, categories[:3])) + ", …" for categories in lists[:5])
     raise BadInput(
-        f"the model was fitted on {len(lists)} pandas category columns ({shown}), which cannot be "
-        "matched with the family's columns in exactly one way",
+        f"the model was fitted on {len(lists)} pandas category columns ({preview}), which cannot "
+        "be matched with the family's columns in exactly one way",
         "Give these columns the model's categories with columns= in model.py, or encode them with "
         "OrdinalEncoder in a scikit-learn pipeline and import that.",
     )
@@ -132,7 +133,7 @@ def _is_numeric(column: MatrixColumn, rows: FamilyRows) -> bool:
 
 
 def _could_be_codes(info: str, count: int) -> bool:
-    """Whether the values that an input had in training are codes of so many categories."""
+    """Returns whether an input's training values are valid codes for ``count`` categories."""
     if info == "none":
         return True
     values = [float(value) for value in info.strip("[]").split(":")]
@@ -145,7 +146,7 @@ def _assignments(
     required: set[int],
     fits: Callable[[int, Sequence[Any]], bool],
 ) -> list[tuple[int, ...]]:
-    """Up to two ways to give each list an input, in order, that include the required inputs."""
+    """Returns up to two ordered assignments of lists to inputs that cover ``required``."""
     ways: dict[int, list[tuple[int, ...]]] = {0: [()]}  # by the number of lists that are placed
     for index in range(inputs):
         longer = {
@@ -159,7 +160,7 @@ def _assignments(
 
 
 def rewritten(text: str, indexes: Sequence[int] = ()) -> str:
-    """The model for float32 inputs, which returns these classes in this order.
+    """Rewrites a model to read float32 inputs and return the given classes in order.
 
     A threshold lies halfway between two training values, and is often a round number like 0.2,
     which goes left. As float32 that number may be larger, so the threshold is rounded with it.
@@ -169,11 +170,11 @@ def rewritten(text: str, indexes: Sequence[int] = ()) -> str:
     trees = [_changed(tree, "threshold", _rounded) for tree in trees]
     if len(indexes) > 1:
         rounds = range(0, len(trees), len(indexes))
-        trees = [trees[first + index] for first in rounds for index in indexes]
+        trees = [trees[start + index] for start in rounds for index in indexes]
     elif list(indexes) == [0]:
         if (objective := field(head, "objective")[0]) not in ("binary", "cross_entropy"):
             raise DamagedData(
-                f"its objective {objective} has no class 0", "Leave out --positive-class."
+                f"its objective {objective} has no class 0", "Remove --positive-class."
             )
         for name in _SCORES:
             trees = [_changed(tree, name, lambda value: -value) for tree in trees]

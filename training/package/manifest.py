@@ -18,9 +18,10 @@ from tondo.training.package.columns import OTHER, MatrixColumn
 from tondo.training.package.conversions import Conversion
 
 FORMATS = (1, 2, 3)
-"""Format 2 has answers of several numbers, categories, or texts, which earlier releases misread.
+"""The supported manifest formats.
 
-Format 3 has code of the model's own, or a category for all texts that are not among the others.
+Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
+3 adds custom code and the catch-all category.
 """
 
 
@@ -63,12 +64,12 @@ class Manifest:
         return has_other or self.framework == "python"
 
     def data(self) -> dict[str, Any]:
-        """JSON data, which ``manifest_of`` converts back."""
+        """Serializes the manifest to JSON data for ``manifest_of``."""
         is_plain = all(each.categories is None and each.tokenizer is None for each in self.columns)
-        is_first = self.answer.is_single and not self.answer.names and is_plain
-        parts = {} if is_first else {"names": self.answer.names, "width": self.answer.width}
-        data = {  # in this order, on which the digest depends
-            "format": 3 if self._is_latest else 1 if is_first else 2,
+        is_v1 = self.answer.is_single and not self.answer.names and is_plain
+        parts = {} if is_v1 else {"names": self.answer.names, "width": self.answer.width}
+        data = {  # the digest depends on the key order
+            "format": 3 if self._is_latest else 1 if is_v1 else 2,
             **{name: getattr(self, name) for name in _PLAIN},
             "output": self.answer.kind,
             **parts,
@@ -84,7 +85,7 @@ class Manifest:
 
 
 def column_data(column: MatrixColumn) -> list[Any]:
-    """A column as data. It is as short as in the first releases, which keeps the digests."""
+    """Serializes a column, omitting trailing None fields so that older digests stay valid."""
     data = [column.name, to_data(column.expr), column.length, column.categories, column.tokenizer]
     while data[-1] is None:
         data.pop()
@@ -108,11 +109,11 @@ _PLAIN = (
 
 
 def manifest_of(data: Mapping[str, Any]) -> Manifest:
-    """Converts the result of ``Manifest.data`` back. Raises DamagedData for anything else."""
+    """Parses the result of ``Manifest.data``. Raises DamagedData if it is invalid."""
     if not isinstance(data, Mapping) or data.get("format") not in FORMATS:
         raise DamagedData(
             "the format of the package manifest is unknown",
-            "Upgrade if a newer version made the package. Otherwise train the model again.",
+            "Upgrade Tondo if a newer version created the package. Otherwise, retrain the model.",
         )
     try:
         conversions = {
@@ -140,12 +141,12 @@ def _column(
     categories: list[str] | None = None,
     tokenizer: str | None = None,
 ) -> MatrixColumn:
-    known = None if categories is None else tuple(categories)
-    return MatrixColumn(name, from_data(expr), length, known, tokenizer)
+    category_names = None if categories is None else tuple(categories)
+    return MatrixColumn(name, from_data(expr), length, category_names, tokenizer)
 
 
 def stored_plan(data: Any) -> ServicePlan:
-    """Parses a service plan. Equal plans are one object, which models share."""
+    """Parses a service plan. Results are cached, so models share identical plans."""
     return _plan(canonical(data))
 
 

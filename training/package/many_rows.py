@@ -1,4 +1,4 @@
-"""Converts the answers for many rows to the matrix that a model reads, entity by entity."""
+"""Converts a batch of feature lookups to a model's input matrix, once per entity."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ PrepareMany = Callable[[ServedMany], Matrix]
 def compile_many(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareRows
 ) -> PrepareMany:
-    """Returns a function that does what ``prepare`` does for each row.
+    """Returns a batch version of ``prepare``.
 
-    Columns that are more than a copied number are left to ``prepare``.
+    Falls back to ``prepare`` unless every column is an unmodified numeric output.
     """
     names = [
         column.expr.name if isinstance(column.expr, Col) and column.length is None else ""
@@ -37,8 +37,8 @@ def compile_many(
         return one_by_one(prepare)
     outputs = list(types)
     columns_of: dict[int, list[int]] = {}
-    for place, name in enumerate(names):
-        columns_of.setdefault(outputs.index(name), []).append(place)
+    for index, name in enumerate(names):
+        columns_of.setdefault(outputs.index(name), []).append(index)
 
     def prepare_many(served: ServedMany) -> Matrix:
         matrix = np.empty((len(served), len(names)), np.float32)
@@ -50,21 +50,21 @@ def compile_many(
 
 
 def one_by_one(prepare: PrepareRows) -> PrepareMany:
-    """Returns a function that leaves all to ``prepare``."""
+    """Returns a batch converter that passes every row to ``prepare``."""
     return lambda served: prepare([row.values for row in served])
 
 
 def _fill(matrix: Matrix, group: Group, columns_of: Mapping[int, Sequence[int]]) -> None:
-    """Writes the columns that a group has."""
+    """Writes a group's columns into the matrix."""
     pairs = [
-        (place, number)
+        (index, number)
         for number, output in enumerate(group.outputs)
-        for place in columns_of.get(output, ())
+        for index in columns_of.get(output, ())
     ]
     if not pairs:
         return
-    places, numbers = zip(*pairs, strict=True)
+    indexes, numbers = zip(*pairs, strict=True)
     rows = [values for values, *_ in group.entities]
     if numbers != tuple(range(len(group.outputs))):
         rows = [[values[number] for number in numbers] for values in rows]
-    matrix[:, places] = matrix_of_rows(rows)[group.places]
+    matrix[:, indexes] = matrix_of_rows(rows)[group.places]

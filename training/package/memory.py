@@ -20,7 +20,7 @@ _ENOUGH = 32 << 20
 _LEAST = 4_096
 _TRIES, _BATCHES = 200, 5
 _ENOUGH_NS = 500_000_000
-"""After this time, a slow model has been tried often enough."""
+"""The time budget for profiling a slow model."""
 
 
 def give_back() -> None:
@@ -31,41 +31,41 @@ def give_back() -> None:
 
 
 def resident_bytes(package: Package) -> int:
-    """The memory that one more copy of the model takes, at least a page.
+    """Measures the memory used by one additional copy of the model; at least one page.
 
     Averages over several copies of a small model, because a single one may fit into pages that the
     process already has. Call it in a separate process that has loaded the model before.
     """
     process, copies = psutil.Process(), list[tuple[PrepareRows, Runtime]]()
     give_back()
-    before = grown = process.memory_info().rss
-    while len(copies) < _COPIES and grown - before < _ENOUGH:
+    before = after = process.memory_info().rss
+    while len(copies) < _COPIES and after - before < _ENOUGH:
         copy = load_package(package.path, package.digest)
         runtime = copy.open_runtime()
         copy.warm(runtime)
         if runtime.is_apart:
             return runtime.own_bytes()
         copies.append((copy.prepare, runtime))
-        grown = process.memory_info().rss
-    return max((grown - before) // len(copies), _LEAST)
+        after = process.memory_info().rss
+    return max((after - before) // len(copies), _LEAST)
 
 
 def profile_of(package: Package) -> dict[str, float]:
-    """Median CPU microseconds for one row, matrix included, and for each of a batch, and bytes."""
+    """Measures median CPU microseconds per row, alone and batched, and the package size."""
     rows = rows_of(package.plan, package.samples().slice(0, _TRIES))
     runtime = package.shared_runtime()
     package.warm(runtime)
 
     def median_us(batches: Sequence[Sequence[tuple[object, ...]]]) -> float:
-        spent, began = [], time.thread_time_ns()
+        durations, profile_start = [], time.thread_time_ns()
         for batch in batches:
             started = time.thread_time_ns()
             runtime.predict(package.prepare(batch))
             ended = time.thread_time_ns()
-            spent.append((ended - started) / len(batch))
-            if ended - began > _ENOUGH_NS:
+            durations.append((ended - started) / len(batch))
+            if ended - profile_start > _ENOUGH_NS:
                 break
-        return statistics.median(spent) / 1e3
+        return statistics.median(durations) / 1e3
 
     size = sum(file.stat().st_size for file in files_of(package.path))
     return {

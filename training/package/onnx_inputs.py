@@ -1,6 +1,6 @@
 """Feeds the inputs of an imported ONNX model, of any type, from one matrix of numbers.
 
-A text arrives as its code, and is looked up among the texts that the model compares it with.
+A string is passed as a category code and decoded inside the graph.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ PICKLE_HINT = "Import the scikit-learn pipeline itself, saved with joblib."
 
 @dataclass(frozen=True, slots=True)
 class InputColumn:
-    """One column of a model's inputs. ``texts`` are those that it knows, None for numbers.
+    """An ONNX input column. ``texts`` holds its known strings, or None if it is numeric.
 
-    ``read_as`` is the float type to which it converts 32- or 64-bit integers before any other use.
+    ``read_as`` is the float type that the model casts 32- or 64-bit integers to before using them.
     """
 
     name: str
@@ -57,26 +57,26 @@ class InputColumn:
 
     @property
     def is_whole(self) -> bool:
-        """Whether it holds integers or bools, which cannot be missing."""
+        """Whether the column holds integers or bools, which cannot be missing."""
         return self.texts is None and self.element_type not in _FLOATS
 
     @property
     def dtype(self) -> str:
-        """The NumPy name of its numeric type. Raises DamagedData if NumPy has no such type."""
+        """The column's NumPy type name. Raises DamagedData if the type is unsupported."""
         name = TensorProto.DataType.Name(self.element_type).lower()
         if not re.fullmatch(r"bool|double|float(16)?|u?int(8|16|32|64)", name):
-            what = f"the input {self.name} has the type {name}, which is not supported"
-            raise DamagedData(what, "Export the model with float32 inputs.")
+            message = f"the input {self.name} has the type {name}, which is not supported"
+            raise DamagedData(message, "Export the model with float32 inputs.")
         return str(helper.tensor_dtype_to_np_dtype(self.element_type).name)
 
     @property
     def is_float32(self) -> bool:
-        """Whether it has the type of the matrix."""
+        """Whether the column is float32, like the input matrix."""
         return bool(self.element_type == TensorProto.FLOAT)
 
     @property
     def categories(self) -> tuple[str, ...]:
-        """The categories of its column in a package."""
+        """The known strings, followed by the catch-all category."""
         return (*(self.texts or ()), OTHER)
 
 
@@ -91,7 +91,7 @@ def named_inputs(content: bytes) -> list[str]:
     try:
         inputs = graph_inputs(onnx.load_model_from_string(content).graph)
     except DecodeError:
-        return []  # the check of its structure says so
+        return []  # the structure check reports the error
     return [name for entry in inputs for name in _names(entry, 1)] if len(inputs) > 1 else []
 
 
@@ -124,7 +124,7 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
 
 
 def fills_empty_texts(content: bytes) -> bool:
-    """Whether a model looks for "" alone, as an imputer does for which that is a missing text."""
+    """Returns whether the model appears to impute "" as a missing string."""
     graph = onnx.load_model_from_string(content).graph
     attributes = [each for node in graph.node for each in node.attribute]
     lists = [each.strings for each in attributes if each.name == "keys_strings"]
@@ -135,10 +135,10 @@ def fills_empty_texts(content: bytes) -> bool:
 def with_one_input(
     content: bytes, width: int, missing: Mapping[str, str] | None = None, *, is_exact: bool = False
 ) -> bytes:
-    """The model with one matrix of its input columns, as float32 unless it ``is_exact``.
+    """Rewrites a model to read a single matrix: float64 if ``is_exact``, otherwise float32.
 
-    ``missing`` has the text that stands for a missing one, by column. Damaged models stay as they
-    are, as do those that already read one float32 matrix.
+    ``missing`` maps columns to their placeholder for missing strings. Corrupt models, and models
+    that already read one float32 matrix, are returned unchanged.
     """
     columns = input_columns(content, width)
     if not columns:
@@ -164,16 +164,16 @@ def with_one_input(
 
 
 def require_opset(model: Any) -> None:
-    """Lets a model use the standard operators, at least of the version that ``Where`` needs."""
-    used = [each for each in model.opset_import if each.domain in ("", "ai.onnx")]
-    if not used:
+    """Ensures that a model imports a standard opset recent enough for ``Where``."""
+    opsets = [opset for opset in model.opset_import if opset.domain in ("", "ai.onnx")]
+    if not opsets:
         model.opset_import.append(helper.make_opsetid("", 15))
-    for each in used:
-        each.version = max(each.version, 9)
+    for opset in opsets:
+        opset.version = max(opset.version, 9)
 
 
 class _Builder:
-    """Makes the nodes that compute a graph's inputs from the matrix."""
+    """Builds the nodes that compute a graph's inputs from the matrix."""
 
     def __init__(self, graph: Any, is_exact: bool) -> None:
         self.nodes: list[Any] = []
@@ -208,8 +208,8 @@ class _Builder:
         return self._node("Where", self._node("Greater", values, limit), limit, values)
 
     def _gather(self, indexes: Sequence[int], is_flat: bool) -> str:
-        chosen = np.array(indexes[0] if is_flat else indexes, np.int64)
-        return self._node("Gather", _MATRIX, self._constant(chosen), axis=1)
+        selection = np.array(indexes[0] if is_flat else indexes, np.int64)
+        return self._node("Gather", _MATRIX, self._constant(selection), axis=1)
 
     def _constant(self, values: Any) -> str:
         name = f"{_MATRIX}_constant_{len(self._graph.initializer)}"
@@ -240,14 +240,14 @@ def _read_as(graph: Any, name: str) -> str:
 
 
 def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
-    """The texts that each column of the text inputs is compared with.
+    """Returns the strings that the model compares each string column with.
 
-    Raises DamagedData if the model does more with texts than to compare them.
+    Raises DamagedData if the model parses strings instead of only comparing them.
     """
     constants = {tensor.name: tensor for tensor in graph.initializer}
     constants |= {n.output[0]: n.attribute[0].t for n in graph.node if n.op_type == "Constant"}
-    known: dict[str, set[str]] = defaultdict(set)
-    # For each tensor of texts, the input columns that each of its own columns may hold.
+    vocabulary: dict[str, set[str]] = defaultdict(set)
+    # Maps each string tensor to the input columns that each of its columns may come from.
     sources = {name: [{column} for column in columns] for name, columns in inputs.items()}
     for node in graph.node:
         read = [part for name in node.input for part in sources.get(name, ())]
@@ -257,19 +257,19 @@ def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, s
         is_cast = node.op_type == "Cast" and attributes["to"].i != TensorProto.STRING
         if is_cast or node.op_type in _READS_WORDS:
             raise DamagedData(
-                f"it parses the texts of {', '.join(sorted(columns))} with {node.op_type}, but "
+                f"it parses the strings in {', '.join(sorted(columns))} with {node.op_type}, but "
                 "text inputs of ONNX models must be categories",
                 PICKLE_HINT,
             )
         lists = [attributes[name].strings for name in _TEXT_LISTS if name in attributes]
         lists += [constants[name].string_data for name in node.input if name in constants]
         for column in columns:
-            known[column].update(text.decode() for texts in lists for text in texts)
+            vocabulary[column].update(text.decode() for texts in lists for text in texts)
         is_encoder = "values_strings" not in attributes and attributes.keys() & {*_TEXT_LISTS}
         if not is_encoder and node.op_type not in ("Equal", "Shape"):
             parts = _selected(node, read, constants) or [columns]
             sources |= dict.fromkeys(node.output, parts)
-    return known
+    return vocabulary
 
 
 def _selected(node: Any, read: list[set[str]], constants: Mapping[str, Any]) -> list[set[str]]:
@@ -286,7 +286,7 @@ def _selected(node: Any, read: list[set[str]], constants: Mapping[str, Any]) -> 
 
 
 def _names(entry: Any, default: int) -> list[str]:
-    """The names of an input's columns, of which it has ``default`` unless it says otherwise."""
+    """Returns an input's column names, assuming ``default`` columns if it declares no width."""
     sizes = _sizes(entry)
     width = 1 if len(sizes) == 1 else (sizes[1] if sizes else 0) or default
     return [entry.name] if width == 1 else [f"{entry.name}[{item}]" for item in range(width)]

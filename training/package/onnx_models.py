@@ -1,4 +1,4 @@
-"""Adapts the outputs of ONNX models from elsewhere to what a package's runtime expects."""
+"""Adapts the outputs of imported ONNX models to the layout that the runtime expects."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def class_labels(content: bytes) -> list[Any]:
 
 
 def _labels(graph: Any) -> list[Any]:
-    """The classes of the last node that names some, or that looks up the most probable one."""
+    """Returns the class labels from the last node that declares them or looks them up."""
     constants = {tensor.name: tensor for tensor in graph.initializer}
     winners = {node.output[0] for node in graph.node if node.op_type == "ArgMax"}
     for node in reversed(graph.node):
@@ -54,9 +54,10 @@ def output_names(content: bytes) -> list[str]:
 
 
 def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> list[str]:
-    """The outputs to serve: one with all scores, or one for each part of the answer or class.
+    """Selects the outputs to serve: one with all scores, or one per target or class.
 
-    Empty if it has no floats. Raises BadInput if the names contradict the family or leave a choice.
+    Returns [] if the model has no float output. Raises BadInput if the names are ambiguous or
+    conflict with the family.
     """
     graph = onnx.load_model_from_string(content).graph
     if options.chosen:
@@ -86,8 +87,8 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
         return [columns[index] for index in indexes]
     if answer.kind == "quantiles" and len(columns) == len(widths) == parts:
         return columns  # their order cannot be wrong, because quantiles are sorted
-    fitting = {0, parts, *((2, len(labels)) if answer.kind == "probability" else ())}
-    names = [name for name, width in widths.items() if width in fitting] or list(widths)
+    valid_widths = {0, parts, *((2, len(labels)) if answer.kind == "probability" else ())}
+    names = [name for name, width in widths.items() if width in valid_widths] or list(widths)
     if names and not (indexes := main_output(names, answer, options)):
         raise unmatched_outputs(list(widths), answer)
     return [names[indexes[0]]] if names else []
@@ -109,13 +110,13 @@ def served_classes(
 
 
 def _width(output: Any) -> int:
-    """How many numbers an output has for a row; 0 if it does not say."""
+    """Returns an output's number of values per row, or 0 if unspecified."""
     sizes = [size.dim_value for size in output.type.tensor_type.shape.dim]
     return math.prod(sizes[1:]) if sizes else 0
 
 
 def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()) -> bytes:
-    """The model with these outputs as a tensor in its last output, which is what runtimes read.
+    """Rewrites a model so that its last output, which the runtime reads, holds ``outputs``.
 
     Raises DamagedData if it returns classes, but not their probabilities.
     """
@@ -134,13 +135,13 @@ def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()
     elif answer.kind in ("probability", "classes"):
         raise DamagedData(
             "it returns classes, but not their probabilities",
-            "Export it with an output of probabilities.",
+            "Export it with a probability output.",
         )
     return bytes(model.SerializeToString())
 
 
 def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
-    """The model with only these of its ``width`` scores, in this order.
+    """Rewrites a model with ``width`` scores to return only those at ``indexes``, in order.
 
     A single score is the probability of class 1. Raises DamagedData if a score does not exist.
     """
@@ -156,37 +157,37 @@ def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
     else:
         raise DamagedData(
             f"it returns {width} numbers for a row, but has {max(indexes) + 1} or more classes",
-            "Export it with an output of probabilities.",
+            "Export it with a probability output.",
         )
     return bytes(model.SerializeToString())
 
 
 def with_fill(content: bytes, fill: Sequence[float]) -> bytes:
-    """The model with a first node that replaces the missing values of each column."""
+    """Prepends a node that replaces each column's missing values."""
     model = onnx.load_model_from_string(content)
     graph = model.graph
     (matrix,) = (entry.name for entry in graph_inputs(graph))
     for node in graph.node:
-        for place, name in enumerate(node.input):
+        for index, name in enumerate(node.input):
             if name == matrix:
-                node.input[place] = _FILLED
+                node.input[index] = _FILLED
     values = {"imputed_value_floats": list(map(float, fill)), "replaced_value_float": float("nan")}
     imputer = helper.make_node("Imputer", [matrix], [_FILLED], domain=_ML, **values)
     graph.node.insert(0, imputer)
-    if all(used.domain != _ML for used in model.opset_import):
+    if all(opset.domain != _ML for opset in model.opset_import):
         model.opset_import.append(helper.make_opsetid(_ML, 1))
     return bytes(model.SerializeToString())
 
 
 def fill_of(content: bytes) -> list[float]:
-    """The values that ``with_fill`` has put into a model; empty if it has not."""
-    first = onnx.load_model_from_string(content).graph.node[0]
-    attributes = first.attribute if list(first.output) == [_FILLED] else ()
+    """Returns the fill values added by ``with_fill``, or [] if there are none."""
+    first_node = onnx.load_model_from_string(content).graph.node[0]
+    attributes = first_node.attribute if list(first_node.output) == [_FILLED] else ()
     return [value for attribute in attributes for value in attribute.floats]
 
 
 def _remove_maps(graph: Any) -> None:
-    """Returns the scores themselves where the model would return a dictionary for each row."""
+    """Removes ZipMap nodes, so that the model returns a tensor instead of dictionaries."""
     for node in [node for node in graph.node if node.op_type == "ZipMap"]:
         graph.node.remove(node)
         for output in graph.output:

@@ -1,4 +1,4 @@
-"""Matches the named outputs of a model with the parts of its family's answer.
+"""Matches a model's named outputs to its family's targets, classes or quantiles.
 
 Outputs are those of an ONNX graph or of MLflow's signature, or the columns that a class returns.
 """
@@ -47,30 +47,30 @@ _ANY_CLASS = "tondo: any other class"
 
 @dataclass(frozen=True, slots=True, eq=False)
 class OutputOptions:
-    """The family's ``labels``, as of ``Spine.labels``, and the names of ``--model-output``."""
+    """The family's ``labels`` (see ``Spine.labels``) and the ``--model-output`` names."""
 
     labels: Mapping[str, Expr] = field(default_factory=dict)
     chosen: tuple[str, ...] = ()
 
 
 def are_numbered(names: Sequence[str]) -> bool:
-    """Whether the names are only positions, as pandas gives them to the columns of an array."""
+    """Returns whether the names are pandas' default column names: 0, 1, 2 and so on."""
     return list(names) == [str(index) for index in range(len(names))]
 
 
 def chosen_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, ...]:
-    """The indexes of the outputs that the option names. Raises BadInput for other names."""
+    """Returns the indexes of the ``--model-output`` names. Raises BadInput for invalid ones."""
     chosen = options.chosen
     if not set(chosen) <= set(names) or len(set(chosen)) < len(chosen):
         raise BadInput(
             f"--model-output has {listed(chosen)}, but the model's outputs are {listed(names)}",
-            "Name only outputs of the model, and each of them once.",
+            "List only the model's outputs, without duplicates.",
         )
     return tuple(map(names.index, chosen))
 
 
 def check_chosen_levels(answer: Answer, options: OutputOptions) -> None:
-    """Raises BadInput if the option chooses outputs that name other quantiles than the family's."""
+    """Raises BadInput if ``--model-output`` selects quantiles that differ from the family's."""
     # Exporters give outputs bare numbers as names, and the option is the way to accept those.
     is_numbered = any(name.isdecimal() for name in options.chosen)
     if answer.kind == "quantiles" and not is_numbered:
@@ -78,9 +78,9 @@ def check_chosen_levels(answer: Answer, options: OutputOptions) -> None:
 
 
 def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
-    """For each part of the answer, the index of its output; empty if the names do not decide.
+    """Returns the model's output index for each of the family's outputs, or () if ambiguous.
 
-    Each output is one number. Raises BadInput if they name other quantiles than the family's.
+    Each output is a scalar. Raises BadInput if the quantile levels differ from the family's.
     """
     if options.chosen:
         if len(options.chosen) != (len(answer.names) or 1):
@@ -100,7 +100,7 @@ def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) 
 
 
 def main_output(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
-    """The index of the only output that can be the whole answer; empty if that is not clear."""
+    """Returns the index of the output that holds the prediction, or () if ambiguous."""
     if len(names) == 1:
         return (0,)
     subjects = [_subject(name) for name in names]
@@ -115,12 +115,12 @@ def main_output(names: Sequence[str], answer: Answer, options: OutputOptions) ->
 
 
 def unmatched_outputs(names: Sequence[str], answer: Answer) -> BadInput:
-    """The error that asks which outputs of an imported model to serve."""
+    """Builds the error that tells the user to select outputs with ``--model-output``."""
     if answer.is_single:
         return BadInput(
             f"the model has the outputs {listed(names)}, and the family's label does not say "
             "which one to serve",
-            f"Name one of them with --model-output, e.g. --model-output {shlex.quote(names[0])}",
+            f"Select one with --model-output, e.g. --model-output {shlex.quote(names[0])}",
         )
     return BadInput(
         f"the model has the outputs {listed(names)}, but the family has {listed(answer.names)}",
@@ -132,7 +132,7 @@ def unmatched_outputs(names: Sequence[str], answer: Answer) -> BadInput:
 def check_positive_output(
     name: str, options: OutputOptions, scores: Floats, labels: Floats, hint: str
 ) -> None:
-    """Raises BadInput if its name and its scores both say that an output is for another class.
+    """Raises BadInput if both an output's name and its scores indicate the wrong class.
 
     The name alone proves nothing: ``p_chargeback`` may well be the probability of fraud.
     """
@@ -147,7 +147,7 @@ def check_positive_output(
 
 
 def outputs_remark(names: Sequence[str], answer: Answer) -> str:
-    """Says which outputs are served, or that several targets are matched by position."""
+    """Returns a note on which outputs are served, and on targets matched by position."""
     if len(names) > 1:
         pairs = zip(names, answer.names, strict=True)
         served = (name if name == part else f"{name} as {part}" for name, part in pairs)
@@ -162,7 +162,7 @@ def outputs_remark(names: Sequence[str], answer: Answer) -> str:
 
 
 def levels_remark(names: Sequence[str], answer: Answer) -> str:
-    """Says that a model's quantile levels are assumed; "" if the names of its outputs have them."""
+    """Returns a warning that quantile levels are assumed, or "" if the outputs name them."""
     if answer.kind != "quantiles":
         return ""
     with suppress(BadInput):
@@ -170,12 +170,12 @@ def levels_remark(names: Sequence[str], answer: Answer) -> str:
             return ""
     return (
         "its quantile levels cannot be read from the model, so they are assumed to be "
-        f"{listed(answer.names)}. If it was fitted for others, set quantiles= in model.py to those"
+        f"{listed(answer.names)}. If it was fitted for other levels, set quantiles= in model.py"
     )
 
 
 def position_of_parts_remark(names: Sequence[str], answer: Answer) -> str:
-    """Says that the columns of a result count by position; "" if they have names."""
+    """Returns a warning that result columns are matched by position, or "" if they are named."""
     if len(answer.names) < 2 or not are_numbered(names) or are_numbered(answer.names):
         return ""
     return (
@@ -217,16 +217,16 @@ def _is_probability(name: str) -> bool:
 
 
 def _subject(name: str) -> str:
-    """What an output is about: ``fraud`` for ``p_fraud`` and ``fraud_score``, "" for ``output``."""
+    """Strips generic words from a name: ``p_fraud`` becomes ``fraud``, ``output`` becomes ""."""
     words = (w for w in _words(name) if not (_PROBABILITY.fullmatch(w) or _GENERIC.fullmatch(w)))
     return "_".join(words)
 
 
 def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
-    """The outputs with the family's quantiles. Raises BadInput if they name others."""
+    """Returns the output index of each family quantile. Raises BadInput if the levels differ."""
     texts = _level_texts(names)
-    first = int(texts[0]) if texts[0].isdecimal() else 0
-    is_counting = texts == [str(first + index) for index in range(len(names))]
+    start = int(texts[0]) if texts[0].isdecimal() else 0
+    is_counting = texts == [str(start + index) for index in range(len(names))]
     if is_counting and (len(names) > 1 or names[0].isdecimal()):  # q1, q2, q3
         return ()
     if any(texts.count(text) > 1 for text in texts if text):  # lower_0.8, upper_0.8
@@ -240,7 +240,7 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
         raise BadInput(
             f"the model predicts the quantiles {listed(names)}, but the family has "
             f"{listed(answer.names)}",
-            "Set quantiles= in model.py to those of the model.",
+            "Set quantiles= in model.py to the model's quantile levels.",
         )
     return ()
 

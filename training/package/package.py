@@ -39,8 +39,8 @@ class Package:
     """A verified package, with its compiled service plan and columns.
 
     ``prepare`` converts rows of service outputs, in the order of ``plan.outputs``, to the model's
-    float32 matrix. ``prepare_table`` does the same for a table, and ``prepare_many`` for answers
-    that are kept by entity.
+    float32 matrix. ``prepare_table`` does the same for a table, and ``prepare_many`` for feature
+    values that are grouped by entity.
     """
 
     path: Path
@@ -58,12 +58,12 @@ class Package:
 
     @property
     def has_own_code(self) -> bool:
-        """Whether it answers with code of its own, which reads values as they are."""
+        """Whether the model runs custom code, which receives unencoded values."""
         return self.manifest.framework == "python"
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """The names of the packages in this one: those of both sides of two towers."""
+        """The names of nested packages: the query and item towers of a two-tower model."""
         return tuple(sorted(path.name for path in self.path.iterdir() if path.is_dir()))
 
     def open_runtime(self) -> Runtime:
@@ -84,7 +84,7 @@ class Package:
         return self._shared[-1] if self._shared else self.open_runtime()
 
     def samples(self) -> pa.Table:
-        """Sample rows of service outputs, with the ``prediction`` that each must get."""
+        """Returns sample rows of service outputs with their expected ``prediction``."""
         return read_samples(self.path)
 
     def baseline(self) -> Baseline:
@@ -94,7 +94,7 @@ class Package:
     def warm(self, runtime: Runtime) -> Matrix:
         """Scores one row, so that the first request does not wait for initialization.
 
-        It is an empty one, or a sample if code of one's own may refuse missing values.
+        Uses an all-null row, or a sample row for custom code, which may reject missing values.
         """
         empty = [(None,) * len(self.plan.outputs)]
         row = self.prepare(
@@ -111,7 +111,7 @@ def load_package(path: Path, expect_digest: str) -> Package:
     Raises NotFound, or DamagedData if the digest differs.
     """
     if not path.is_dir():
-        raise NotFound(f"there is no package at {path}", "Check whether the artifacts were moved.")
+        raise NotFound(f"package not found at {path}", "Check whether the artifacts were moved.")
     is_part = "/" in expect_digest
     digest = f"{tree_digest(path.parent)}/{path.name}" if is_part else tree_digest(path)
     if digest != expect_digest:
@@ -138,7 +138,7 @@ def load_package(path: Path, expect_digest: str) -> Package:
 def compiler_for(
     framework: str,
 ) -> Callable[[ServicePlan, Sequence[MatrixColumn]], PrepareTable]:
-    """What compiles the columns of a model of that framework for tables."""
+    """Returns the function that compiles a framework's columns into a table converter."""
     return compile_value_table if framework == "python" else compile_table
 
 
@@ -147,4 +147,4 @@ def read_json(path: Path) -> Any:
     try:
         return orjson.loads(path.read_bytes())
     except (OSError, orjson.JSONDecodeError) as error:
-        raise DamagedData(f"{path.name} of the package cannot be read: {error}") from error
+        raise DamagedData(f"package file {path.name} cannot be read: {error}") from error

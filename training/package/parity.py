@@ -23,18 +23,18 @@ from tondo.training.package.structure.forest import LEAF
 from tondo.training.package.structure.ubjson import read_ubjson
 
 TOLERANCE = 1e-6
-"""How much the scores of a runtime may differ from those of the model's own library."""
+"""The maximum difference between a runtime's scores and the original library's."""
 RECORDED_TOLERANCE = 2 * TOLERANCE
-"""For scores that another release recorded, which may differ from the library's as much."""
+"""The tolerance for recorded scores, which may themselves be off by ``TOLERANCE``."""
 FLOAT32_TOLERANCE = 1e-4
-"""For ONNX models that compute in float32 what their library computes in float64."""
+"""The tolerance for ONNX models, which use float32 where the original library uses float64."""
 _HARD_ROWS = 256
 
 
 def decide_parity(
     folder: Path, kind: str, samples: Matrix, categories: Sequence[int] = ()
 ) -> Parity:
-    """Converts the trees of XGBoost or LightGBM to arrays, or else leaves them to their library.
+    """Converts XGBoost or LightGBM trees to arrays, falling back to the native library.
 
     ``categories`` has the number of categories in each column. Arrays are used only if they
     reproduce the library's scores, also on extreme rows. Otherwise their file is removed.
@@ -48,6 +48,7 @@ def decide_parity(
             forest = xgboost_trees.forest_of(read_ubjson(content), sizes)
         trees.write_bytes(flatten(forest, samples.shape[1]))
     except DamagedData as error:
+        # The message is stored in the manifest, so rewording it changes package digests.
         return Parity(kind, 0, None, error.what)
     native, arrays = (open_runtime(each, folder) for each in (kind, "trees"))
 
@@ -55,14 +56,14 @@ def decide_parity(
         largest = difference(native.predict(rows), arrays.predict(rows), forest.transform)
         if largest <= TOLERANCE:
             return Parity("trees", len(rows), largest)
-        shown = largest if np.isfinite(largest) else None
-        return Parity(kind, len(rows), shown, f"the arrays of its trees differ by {largest:.2g}")
+        finite = largest if np.isfinite(largest) else None
+        return Parity(kind, len(rows), finite, f"the arrays of its trees differ by {largest:.2g}")
 
-    # The result is part of a package's digest, so that of the further rows is only recorded if it
+    # The result is part of a package's digest, so the stricter check is recorded only if it
     # fails. Otherwise versions of earlier releases could not be rebuilt.
     parity = compare(hardened(samples, sizes, _HARD_ROWS))
-    further = np.concatenate([hardened(samples, sizes), _at_thresholds(forest, samples, sizes)])
-    if parity.served == "trees" and (stricter := compare(further)).served != "trees":
+    extra = np.concatenate([hardened(samples, sizes), _at_thresholds(forest, samples, sizes)])
+    if parity.served == "trees" and (stricter := compare(extra)).served != "trees":
         parity = stricter
     if parity.served != "trees":
         trees.unlink()
@@ -79,7 +80,7 @@ def check_parity(
 ) -> Parity:
     """Compares the scores of a model that needs no conversion with those of its trainer.
 
-    ``runtime`` is the model's, if it is open already. Raises DamagedData if they differ.
+    Pass ``runtime`` to reuse a loaded model. Raises DamagedData if the scores differ.
     """
     if expected is None:
         return Parity(kind, 0, None, "the trainer's scores are not known")
@@ -109,9 +110,9 @@ def difference(a: Floats, b: Floats, transform: str = "none") -> float:
 
 
 def hardened(samples: Matrix, categories: Sequence[int] = (), count: int = 0) -> Matrix:
-    """The samples, followed by ``count`` rows with shuffled, missing and extreme values.
+    """Returns the samples plus ``count`` rows with shuffled, missing and extreme values.
 
-    Columns with categories only have codes of those. By default, there are enough rows for all.
+    Categorical columns get only valid codes or NaN. The default count covers every category.
     """
     random = np.random.default_rng(0)
     count = count or max([_HARD_ROWS, *(size + 1 for size in categories)])
@@ -121,10 +122,10 @@ def hardened(samples: Matrix, categories: Sequence[int] = (), count: int = 0) ->
     rows[random.random(rows.shape) < 0.2] = np.nan
     extremes = np.array([np.nan, 0.0, -1.0, 1.0, 3e38, -3e38], dtype=np.float32)
     constant = np.repeat(extremes[:, None], samples.shape[1], axis=1)
-    for place, size in enumerate(categories):
+    for index, size in enumerate(categories):
         if size:
-            rows[:, place] = np.resize(np.append(np.arange(size), np.nan), len(rows))
-            constant[:, place] = np.nan
+            rows[:, index] = np.resize(np.append(np.arange(size), np.nan), len(rows))
+            constant[:, index] = np.nan
     return np.concatenate([samples, rows, constant])
 
 
@@ -133,8 +134,8 @@ def _at_thresholds(forest: Forest, samples: Matrix, categories: Sequence[int]) -
     nodes = np.flatnonzero((forest.left != LEAF) & np.isfinite(forest.split))
     nodes = nodes[(np.asarray(categories)[forest.column[nodes]] == 0)]
     nodes = np.random.default_rng(0).permutation(nodes)[:_HARD_ROWS]
-    at = forest.split[nodes]
-    values = np.append(at, np.nextafter(at, np.float32(-np.inf)))
+    thresholds = forest.split[nodes]
+    values = np.append(thresholds, np.nextafter(thresholds, np.float32(-np.inf)))
     rows = np.resize(samples, (len(values), samples.shape[1])).copy()
     rows[np.arange(len(values)), np.tile(forest.column[nodes], 2)] = values
     return rows

@@ -1,4 +1,4 @@
-"""Shortens the errors with which libraries reject model files to one line."""
+"""Shortens model library errors to a single line."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _REPLACEMENTS = {"map::at": "a part of it is missing"}
 def reason(error: BaseException) -> str:
     """The first line of an error's message, without positions in the library's source."""
     if isinstance(error, MemoryError):
-        return "it needs more memory than a model may take"
-    first = str(error).strip().partition("\n")[0]
-    message = _NOISE.sub("", first).strip()
+        return "it needs more memory than the model limit allows"
+    first_line = str(error).strip().partition("\n")[0]
+    message = _NOISE.sub("", first_line).strip()
     return _REPLACEMENTS.get(message, message) or type(error).__name__

@@ -26,6 +26,6 @@ def score_table(name: str, package: Package, runtime: Runtime, table: pa.Table) 
         if isinstance(error, CodeFailed):
             samples = package.prepare_table(package.samples())
             if causes := failing_values(runtime, package.manifest.columns, matrix, samples):
-                what = f"{failure.what} (caused by {listed(causes)})"
-                failure = type(failure)(what, failure.hint)
+                message = f"{failure.what} (caused by {listed(causes)})"
+                failure = type(failure)(message, failure.hint)
         raise failure from error

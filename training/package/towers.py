@@ -1,4 +1,4 @@
-"""The packages of both sides of two towers, which the package of the pairs contains."""
+"""Builds the query and item packages nested in a two-tower model's package."""
 
 from __future__ import annotations
 
@@ -20,33 +20,33 @@ SIDES = ("query", "item")
 
 
 def sides_of(content: PackageContent, model: Path) -> dict[str, PackageContent]:
-    """The content of a package for each side by its name; none for other models.
+    """Returns each tower's package content by name, or {} for other models.
 
-    ``model`` is the file of the whole. The services have names of their own, such as
-    ``SERVICE.item``, so that the log tells vectors from the scores of pairs.
+    ``model`` is the full model's file. Each tower gets its own service name, such as
+    ``SERVICE.item``, so that the log distinguishes embeddings from pair scores.
     """
     towers = read_architecture(model) if content.framework == "torch" else None
     if towers is None or towers.module != "towers":
         return {}
     items = towers.arguments["items"]
-    others = [place for place in range(towers.arguments["columns"]) if place not in items]
+    others = [index for index in range(towers.arguments["columns"]) if index not in items]
     sides = zip(SIDES, (others, items), strict=True)
-    return {side: _side(content, model, towers, side, places) for side, places in sides}
+    return {side: _side(content, model, towers, side, indexes) for side, indexes in sides}
 
 
 def plan_of(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:
-    """The plan for what some columns read, without the keys and request fields of the others."""
-    read = {name for column in columns for name in column.expr.names()}
-    some = select_outputs(plan, read)
-    requests = tuple(request for request in some.requests if request.features)
-    return replace(some, requests=requests, unread=FrozenMap())
+    """Prunes a plan to the outputs, keys and request fields that ``columns`` need."""
+    outputs = {name for column in columns for name in column.expr.names()}
+    subplan = select_outputs(plan, outputs)
+    requests = tuple(request for request in subplan.requests if request.features)
+    return replace(subplan, requests=requests, unread=FrozenMap())
 
 
 def _side(
-    content: PackageContent, model: Path, towers: Architecture, side: str, places: Sequence[int]
+    content: PackageContent, model: Path, towers: Architecture, side: str, indexes: Sequence[int]
 ) -> PackageContent:
     tower, names = Architecture("tower", towers.arguments[side]), input_names(content.columns)
-    inputs = {names[place] for place in places}
+    inputs = {names[index] for index in indexes}
     columns = tuple(
         column for column in content.columns if inputs.intersection(input_names([column]))
     )
@@ -58,7 +58,7 @@ def _side(
         columns=columns,
         model=inner_module(model, side, tower),
         reference={k: v for k, v in content.reference.items() if k.partition("[")[0] in outputs},
-        score_rows=content.score_rows[:, places],
+        score_rows=content.score_rows[:, indexes],
         expected=None,
         answer=Answer(EMBEDDING, width=tower.arguments["outputs"]),
     )

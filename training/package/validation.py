@@ -42,7 +42,7 @@ def validate_in_child(path: Path, digest: str, *, timeout: float = MOST_SECONDS)
     from those recorded, and Unfinished if it is killed or takes longer than ``timeout`` seconds.
     """
     try:
-        answer = ask_child(f"{__name__}:_compare", str(path), digest, timeout=timeout)
+        output = ask_child(f"{__name__}:_compare", str(path), digest, timeout=timeout)
     except Unfinished as error:
         raise Unfinished(f"the package could not be validated: {error.what}", error.hint) from None
     except DamagedData as error:
@@ -52,7 +52,7 @@ def validate_in_child(path: Path, digest: str, *, timeout: float = MOST_SECONDS)
             or "Train the model again. If that does not help, compare the versions of the "
             "libraries.",
         ) from None
-    return Validation(**orjson.loads(answer))
+    return Validation(**orjson.loads(output))
 
 
 def compare_samples(path: Path, digest: str) -> Validation:
@@ -76,7 +76,7 @@ def compare_samples(path: Path, digest: str) -> Validation:
 
 
 def difference_from_recorded(recorded: Floats, scores: Floats) -> float:
-    """The ``difference``, except that NaN or infinity is right where it was recorded."""
+    """Returns the largest score difference, treating matching NaN or infinity as equal."""
     if recorded.shape != scores.shape:
         return float("inf")
     differs = (recorded != scores) & ~(np.isnan(recorded) & np.isnan(scores))
@@ -84,5 +84,5 @@ def difference_from_recorded(recorded: Floats, scores: Floats) -> float:
 
 
 def _compare(path: str, digest: str) -> bytes:
-    """What the child process does."""
+    """Runs in the child process: compares the samples and returns the result as JSON."""
     return orjson.dumps(asdict(compare_samples(Path(path), digest)))

@@ -61,13 +61,13 @@ class PackageContent:
 
 
 def write_package(folder: Path, content: PackageContent) -> Package:
-    """Writes a package into a new folder and loads it.
+    """Writes a package to a new folder and loads it.
 
-    Raises Conflict if the folder exists, DamagedData if the model does not answer as it promises,
-    and BadInput if its own code answers for a row depending on others.
+    The parity check chooses the serving runtime. A two-tower model also gets nested ``query`` and
+    ``item`` packages.
 
-    The parity check chooses the runtime that will serve the model. For two towers, the folders
-    ``query`` and ``item`` have a package of each side.
+    Raises Conflict if the folder exists, DamagedData if the model's output is not of the declared
+    kind, and BadInput if custom code makes batch-dependent predictions.
     """
     try:
         folder.mkdir(parents=True)
@@ -80,9 +80,9 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
     parity, runtime = _checked_runtime(folder, content, matrix)
     with closing(runtime), unusable_results():
-        sampled, tested = _checked_scores(folder, content, runtime, matrix)
-    write_samples(folder, outputs, sampled)
-    scores = content.answer.series(tested)
+        sample_scores, holdout_scores = _checked_scores(folder, content, runtime, matrix)
+    write_samples(folder, outputs, sample_scores)
+    scores = content.answer.series(holdout_scores)
     baseline = Baseline(content.reference, {name: bins_of(part) for name, part in scores.items()})
     (folder / BASELINE).write_bytes(orjson.dumps(baseline.data()))
     manifest = Manifest(
@@ -105,20 +105,20 @@ def write_package(folder: Path, content: PackageContent) -> Package:
 def _checked_scores(
     folder: Path, content: PackageContent, runtime: Runtime, samples: Matrix
 ) -> tuple[Floats, Floats]:
-    """The scores of the samples and of the ``score_rows``. Raises an error for unsound ones."""
-    sampled, tested = runtime.predict(samples), runtime.predict(content.score_rows)
-    content.answer.check(sampled)
-    content.answer.check(tested)
+    """Scores the samples and the ``score_rows``, and raises if the scores are invalid."""
+    sample_scores, holdout_scores = runtime.predict(samples), runtime.predict(content.score_rows)
+    content.answer.check(sample_scores)
+    content.answer.check(holdout_scores)
     if content.framework == "python":
-        check_independence(runtime, samples, sampled)
-        check_not_classes(folder / FILES["python"], content.answer, tested)
-    return sampled, tested
+        check_independence(runtime, samples, sample_scores)
+        check_not_classes(folder / FILES["python"], content.answer, holdout_scores)
+    return sample_scores, holdout_scores
 
 
 def _checked_runtime(
     folder: Path, content: PackageContent, samples: Matrix
 ) -> tuple[Parity, Runtime]:
-    """The result of the parity check, and the runtime that it chose."""
+    """Runs the parity check and returns its result with the selected runtime."""
     kind, answer = content.framework, content.answer
     if kind in ("xgboost", "lightgbm"):
         parity = decide_parity(folder, kind, samples, category_sizes(content.columns))

@@ -1,4 +1,4 @@
-"""Reads the categories in a model file of XGBoost, and reorders its classes, as plain data."""
+"""Reads categories and reorders classes in XGBoost model files, without loading XGBoost."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.training.package.structure.forest import LEAF
 
 Learner = Mapping[str, Any]
 _INTEGERS = dict(enumerate((f"{u}int{bits}" for bits in (8, 16, 32, 64) for u in ("", "u")), 9))
-"""The integer types by XGBoost's numbers for them."""
+"""NumPy integer type names by XGBoost type code."""
 
 
 def trees_of(learner: Learner) -> Any:
@@ -25,9 +25,9 @@ def trees_of(learner: Learner) -> Any:
 
 
 def scores_per_row(learner: Learner) -> int:
-    """How many numbers a model returns for a row."""
-    about = learner["learner_model_param"]
-    return max(int(about["num_class"]), int(about.get("num_target", 1)), 1)
+    """Returns the number of scores that a model produces per row."""
+    params = learner["learner_model_param"]
+    return max(int(params["num_class"]), int(params.get("num_target", 1)), 1)
 
 
 def quantile_levels(learner: Learner) -> list[float]:
@@ -48,7 +48,7 @@ def category_splits(learner: Learner) -> set[int]:
 def stored_categories(
     learner: Learner, texts_of: Callable[[int], Sequence[object]]
 ) -> dict[int, list[Any]]:
-    """The pandas categories of each input that has some, which XGBoost stores since version 3.1.
+    """Returns each categorical input's pandas categories, stored since XGBoost 3.1.
 
     ``texts_of`` returns the family's values of an input. Raises DamagedData if names are cut off.
     """
@@ -89,19 +89,19 @@ def _texts(
     by_bytes = [content[start:end].decode(errors="replace") for start, end in bounds]
     if content.isascii():
         return by_bytes
-    known = {text for text in family() if isinstance(text, str)}
-    whole = content.decode(errors="ignore")
-    by_characters = [whole[start:end] for start, end in bounds if end <= len(whole)]
+    values = {text for text in family() if isinstance(text, str)}
+    joined = content.decode(errors="ignore")
+    by_characters = [joined[start:end] for start, end in bounds if end <= len(joined)]
     is_valid = "".join(by_bytes).encode() == content
-    if is_valid and len(known.intersection(by_bytes)) > len(known.intersection(by_characters)):
+    if is_valid and len(values.intersection(by_bytes)) > len(values.intersection(by_characters)):
         return by_bytes
-    others = sorted(known.difference(by_characters))
+    others = sorted(values.difference(by_characters))
     rest = [
-        [text for text in others if len(text) == end - start and text.startswith(whole[start:])]
+        [text for text in others if len(text) == end - start and text.startswith(joined[start:])]
         for start, end in bounds[len(by_characters) :]
     ]
     unique = [texts[0] for texts in rest if len(texts) == 1]
-    for names in (by_characters + unique, sorted(known)):  # pandas sorts categories by default
+    for names in (by_characters + unique, sorted(values)):  # pandas sorts categories by default
         is_same = [0, *accumulate(map(len, names))] == list(offsets)
         if (
             is_same
@@ -114,8 +114,8 @@ def _texts(
 
 def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
     """Changes a model to return these classes in this order; class 0 negates a binary model."""
-    about, model = learner["learner_model_param"], trees_of(learner)
-    base = np.atleast_1d(orjson.loads(about["base_score"]))
+    params, model = learner["learner_model_param"], trees_of(learner)
+    base = np.atleast_1d(orjson.loads(params["base_score"]))
     if len(indexes) > 1:
         model["tree_info"] = [indexes.index(part) for part in model["tree_info"]]
         base = base[list(indexes)] if len(base) > 1 else base
@@ -128,6 +128,6 @@ def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
     else:
         raise DamagedData(
             f"its objective {learner['objective']['name']} has no class 0",
-            "Leave out --positive-class.",
+            "Remove --positive-class.",
         )
-    about["base_score"] = orjson.dumps(base.tolist()).decode()
+    params["base_score"] = orjson.dumps(base.tolist()).decode()

@@ -1,4 +1,4 @@
-"""The file of a model with code of its own: the code, what it loads, and what it may use."""
+"""Reads and writes a custom-code model's archive: its code, data files and limits."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ _PARTS = frozenset(
 )
 
 
-def write_archive(about: Mapping[str, Any], files: Mapping[str, Path]) -> bytes:
-    """An archive of files by their names in it. The same content always gives the same bytes."""
+def write_archive(metadata: Mapping[str, Any], files: Mapping[str, Path]) -> bytes:
+    """Builds a reproducible ZIP archive from metadata and a mapping of names to files."""
     content = BytesIO()
     with ZipFile(content, "w") as archive:
-        archive.writestr(ZipInfo(ABOUT), orjson.dumps(about))
+        archive.writestr(ZipInfo(ABOUT), orjson.dumps(metadata))
         for name, file in sorted(files.items()):
             archive.writestr(ZipInfo(name), file.read_bytes())
     return content.getvalue()
 
 
 def with_about(archive: bytes, **entries: Any) -> bytes:
-    """The archive with more entries in the description of its model."""
+    """Returns a copy of the archive with additional metadata entries."""
     content = BytesIO()
     with ZipFile(BytesIO(archive)) as source, ZipFile(content, "w") as target:
         for name in source.namelist():
@@ -40,12 +40,12 @@ def with_about(archive: bytes, **entries: Any) -> bytes:
 
 
 def with_modules(archive: bytes, folder: str, files: Mapping[str, Path]) -> bytes:
-    """The archive with one more folder of code, from which its model imports first."""
+    """Returns a copy of the archive with a code folder prepended to its import path."""
     with ZipFile(BytesIO(archive)) as source:
-        about = orjson.loads(source.read(ABOUT))
-    # The model's class gets a new module name, so that it hides none of the new modules.
-    module, _, name = about["class"].partition(":")
-    entries = {"class": f"tondo_{module}:{name}", "paths": [folder, *about["paths"]]}
+        metadata = orjson.loads(source.read(ABOUT))
+    # The model's class gets a new module name, so that it shadows none of the new modules.
+    module, _, name = metadata["class"].partition(":")
+    entries = {"class": f"tondo_{module}:{name}", "paths": [folder, *metadata["paths"]]}
     content = BytesIO(with_about(archive, **entries))
     with ZipFile(content, "a") as target:
         target.writestr(ZipInfo(f"{CODE}/tondo_{module}.py"), target.read(f"{CODE}/{module}.py"))
@@ -55,15 +55,15 @@ def with_modules(archive: bytes, folder: str, files: Mapping[str, Path]) -> byte
 
 
 def read_about(path: Path) -> Mapping[str, Any]:
-    """What a model is and may use. Raises DamagedData."""
+    """Reads an archive's metadata. Raises DamagedData if the archive is invalid."""
     try:
         with ZipFile(path) as archive:
-            about: Mapping[str, Any] = orjson.loads(archive.read(ABOUT))
+            metadata: Mapping[str, Any] = orjson.loads(archive.read(ABOUT))
             names = map(PurePosixPath, archive.namelist())
     except (BadZipFile, KeyError, OSError, ValueError) as error:
         raise DamagedData(f"{path.name} cannot be read: {error}") from error
     if any(name.is_absolute() or ".." in name.parts for name in names):
-        raise DamagedData(f"{path.name} has files that belong elsewhere")
-    if missing := sorted(_PARTS - about.keys()):
-        raise DamagedData(f"{path.name} does not say its {missing[0]}")
-    return about
+        raise DamagedData(f"{path.name} contains paths outside the archive")
+    if missing := sorted(_PARTS - metadata.keys()):
+        raise DamagedData(f"{path.name} is missing the metadata field {missing[0]}")
+    return metadata

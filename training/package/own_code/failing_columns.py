@@ -1,4 +1,4 @@
-"""Finds the columns for which a model's code fails, as libraries often only number them."""
+"""Finds the columns that make a model fail, since library errors often give only an index."""
 
 from __future__ import annotations
 

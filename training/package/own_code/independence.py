@@ -1,7 +1,7 @@
-"""Checks that a model answers for a row whatever other rows come with it.
+"""Checks that a row's prediction does not depend on the other rows in its batch.
 
-Training measures a model on large batches, while a replica passes it single rows, or those of
-several requests at once. An answer that depends on the batch would differ between the two.
+Training evaluates large batches, while a replica passes single rows or merges several requests. A
+batch-dependent prediction would differ between the two.
 """
 
 from __future__ import annotations
@@ -21,37 +21,37 @@ _ROWS, _ALONE, _GAPS = 24, 4, 16
 _TOLERANCE = 1e-4
 """Libraries that compute in float32 round differently for batches of another size."""
 _INDEPENDENT = (
-    "Compute each answer from its own row. Learn means, ranks and category codes in training, "
+    "Compute each prediction from its own row. Fit means, ranks and category codes in training, "
     "and read them in load."
 )
 _ORDERED = (
-    "Return the answers in the order of the rows, or as a Series that keeps their index: "
+    "Return predictions in the order of the rows, or as a Series that keeps their index: "
     "reset_index, merge and to_numpy drop it."
 )
 
 
 def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
-    """Raises BadInput if the ``scores`` of some rows change with their order or their company."""
+    """Raises BadInput if ``scores`` change when the rows are reordered or batched differently."""
     if not are_same(runtime.predict(rows), scores).all():
         raise BadInput(
-            "the model gives other answers when it is asked about the same rows again",
-            "Keep no state between calls of predict, and turn off randomness such as dropout.",
+            "the model returns different predictions when called again with the same rows",
+            "Do not keep state between predict calls, and turn off randomness such as dropout.",
         )
-    for how, chosen, hint in _batches(rows):
-        _compare(how, runtime.predict(rows[chosen]), scores[chosen], hint)
-    # A gap is often filled from the other rows, and the samples may have none. Code that refuses
-    # gaps fails in plain sight, which is no reason to refuse it.
+    for scenario, indexes, hint in _batches(rows):
+        _compare(scenario, runtime.predict(rows[indexes]), scores[indexes], hint)
+    # Missing values are often imputed from other rows, and the samples may have none. Code that
+    # raises on missing values fails visibly, so it is not rejected here.
     with suppress(CodeFailed, ProcessEnded):
         gaps = _with_gaps(rows)
         together = runtime.predict(np.concatenate([gaps, rows[:_ROWS]]))
         for index in range(len(gaps)):
             alone = slice(index, index + 1)
-            how = "when a row with a missing value is alone"
-            _compare(how, runtime.predict(gaps[alone]), together[alone], _INDEPENDENT)
+            scenario = "when a row with a missing value is alone"
+            _compare(scenario, runtime.predict(gaps[alone]), together[alone], _INDEPENDENT)
 
 
 def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
-    """Other batches of the same rows: a description, the indexes, and the hint if they fail."""
+    """Yields alternative batches of the rows as (description, indexes, failure hint)."""
     shuffled = np.random.default_rng(0).permutation(len(rows))
     yield "when the rows come in another order", shuffled, _ORDERED
     for index in shuffled[:_ALONE]:
@@ -68,17 +68,17 @@ def _with_gaps(rows: Matrix) -> Matrix:
     return gaps
 
 
-def _compare(how: str, scores: Floats, expected: Floats, hint: str) -> None:
+def _compare(scenario: str, scores: Floats, expected: Floats, hint: str) -> None:
     differs = ~are_same(scores, expected)
     if differs.any():
         raise BadInput(
-            f"the model's answer for a row depends on its batch: {expected[differs][0]:.4g} "
-            f"becomes {scores[differs][0]:.4g} {how}",
+            f"the model's prediction for a row depends on its batch: {expected[differs][0]:.4g} "
+            f"becomes {scores[differs][0]:.4g} {scenario}",
             hint,
         )
 
 
 def are_same(scores: Floats, expected: Floats) -> npt.NDArray[np.bool_]:
-    """Which scores are as expected, apart from rounding."""
+    """Returns a mask of the scores that match ``expected`` within rounding error."""
     size = np.abs(expected[np.isfinite(expected)]).max(initial=0.0)
     return np.asarray(np.isclose(scores, expected, _TOLERANCE, _TOLERANCE * size, equal_nan=True))

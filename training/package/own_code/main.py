@@ -1,6 +1,6 @@
-"""Runs a model with code of its own, in a process that is for this model alone.
+"""Runs a custom-code model in a dedicated process.
 
-Imports nothing of Tondo, because the model may need other versions of the same libraries.
+Does not import Tondo, because the model may need different versions of the same libraries.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ import numpy as np
 import pandas as pd
 
 ABOUT = "model.json"
-"""The file of a model that says which class it is, what it reads, and its limits."""
+"""The metadata file with a model's class, input columns and limits."""
 CODE, FILES = "code", "files"
-"""The folders with its code, and with what its class loads."""
+"""The folders for a model's code and data files."""
 NUMBER = "number"
 """The kind of a column whose values are numbers or bools."""
 DECLARED = "declared"
 """The kind of a column that keeps the type of its values. Only a check in training uses it."""
 UNUSABLE = "predict returned"
-"""How the messages about a result of the wrong type, shape or names begin."""
+"""The prefix of errors about a result with the wrong type, shape or names."""
 _POSITIVE = ("1.0", "true", "yes")
 _PR_SET_PDEATHSIG = 1
 SIZES = struct.Struct("<QQ")
@@ -49,10 +49,10 @@ def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequ
     names = _index(*columns)
     if not others:
         return pd.DataFrame(numbers, columns=names, copy=False)
-    places = iter(range(len(columns)))
+    positions = iter(range(len(columns)))
     values = {
-        place: numbers[:, next(places)] if kind == NUMBER else _column(others[name], kind)
-        for place, (name, kind) in enumerate(columns.items())
+        index: numbers[:, next(positions)] if kind == NUMBER else _column(others[name], kind)
+        for index, (name, kind) in enumerate(columns.items())
     }
     frame = pd.DataFrame(values, copy=False)
     frame.columns = names
@@ -61,26 +61,26 @@ def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequ
 
 @lru_cache(16)
 def _index(*names: str) -> Any:
-    """The names of columns, of which pandas takes longer to make an index than the whole frame."""
+    """Returns a cached column index, which takes pandas longer to build than the frame."""
     return pd.Index(names)
 
 
 def _column(values: Sequence[Any], kind: str) -> Any:
     array = np.empty(len(values), object)
-    for place, value in enumerate(values):
-        array[place] = np.nan if value is None else value
+    for index, value in enumerate(values):
+        array[index] = np.nan if value is None else value
     return np.array(array.tolist()) if kind == DECLARED else array
 
 
 def send(stream: IO[bytes], header: Mapping[str, Any], content: bytes = b"") -> None:
-    """Writes a message: JSON, and bytes beside it."""
+    """Writes a message that consists of a JSON header and a binary payload."""
     text = json.dumps(header).encode()
     stream.write(SIZES.pack(len(text), len(content)) + text + content)
     stream.flush()
 
 
 def receive(stream: IO[bytes]) -> tuple[Any, bytes] | None:
-    """Reads a message; None at the end."""
+    """Reads a message, or returns None at the end of the stream."""
     sizes = stream.read(SIZES.size)
     if len(sizes) < SIZES.size:
         return None
@@ -88,10 +88,10 @@ def receive(stream: IO[bytes]) -> tuple[Any, bytes] | None:
     return json.loads(stream.read(text)), stream.read(content)
 
 
-def _loaded(folder: Path, about: Mapping[str, Any]) -> Any:
-    """An object of the model's class, which has loaded its files."""
-    sys.path[:0] = [str(folder / CODE / place) for place in about["paths"]]
-    module, _, name = about["class"].partition(":")
+def _loaded(folder: Path, metadata: Mapping[str, Any]) -> Any:
+    """Instantiates the model's class and calls its ``load`` method, if any."""
+    sys.path[:0] = [str(folder / CODE / path) for path in metadata["paths"]]
+    module, _, name = metadata["class"].partition(":")
     model = getattr(importlib.import_module(module), name)()
     if hasattr(model, "load"):
         model.load(folder / FILES)
@@ -99,7 +99,7 @@ def _loaded(folder: Path, about: Mapping[str, Any]) -> Any:
 
 
 class Predictor:
-    """Asks a model, and puts its answers in the order of the rows and of the answer's names.
+    """Calls a model and aligns its predictions with the input rows and the output names.
 
     ``about`` has the model's ``columns``, and the ``answer`` with its kind and names. Its
     ``outputs``, if any, are the columns of a result to return. ``result_names`` are the columns of
@@ -115,7 +115,7 @@ class Predictor:
         self._orders: dict[tuple[Any, ...], int | list[int]] = {}
 
     def predict(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> Any:
-        """The scores of some rows, given as for ``frame_of``."""
+        """Scores a batch of rows; see ``frame_of`` for the arguments."""
         scores, index = self._ask(numbers, others)
         if index is None:
             return scores
@@ -125,15 +125,15 @@ class Predictor:
         return scores if self._follows_index is False else aligned
 
     def _ask(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> tuple[Any, Any]:
-        """The scores as returned, and their index if it has the rows in another order."""
+        """Calls the model and returns its scores, plus their index if the rows were reordered."""
         result = self._model.predict(frame_of(self._columns, numbers.copy(), others))
         try:
             return self._read(_labelled(result), len(numbers))
         except (IndexError, KeyError, TypeError, ValueError) as error:
             if str(error).startswith(UNUSABLE):
                 raise
-            what = f"a value of type {type(result).__name__} that cannot be read as numbers"
-            raise ValueError(f"{UNUSABLE} {what}: {' '.join(str(error).split())}") from None
+            problem = f"a value of type {type(result).__name__} that cannot be read as numbers"
+            raise ValueError(f"{UNUSABLE} {problem}: {' '.join(str(error).split())}") from None
 
     def _read(self, result: Any, rows: int) -> tuple[Any, Any]:
         if self.result_names is None:
@@ -159,20 +159,20 @@ class Predictor:
     def _find_meaning_of_index(
         self, numbers: Any, others: Mapping[str, Sequence[Any]], scores: Any, aligned: Any
     ) -> None:
-        """Asks about one row alone, once, to see whether the index says which row is meant.
+        """Scores a single row to determine whether the result's index identifies input rows.
 
-        It may be left over from a merge instead, after which the code restored the order itself.
+        The index may instead be left over from a merge, after which the code restored the order.
         """
         differences = np.nan_to_num(np.abs(scores - aligned)).reshape(len(scores), -1).max(axis=1)
         row = int(differences.argmax())
         if differences[row]:
-            one = slice(row, row + 1)
-            alone, _ = self._ask(numbers[one], {name: v[one] for name, v in others.items()})
-            by_position, by_index = (np.abs(alone - each[one]).max() for each in (scores, aligned))
+            span = slice(row, row + 1)
+            alone, _ = self._ask(numbers[span], {name: v[span] for name, v in others.items()})
+            by_position, by_index = (np.abs(alone - each[span]).max() for each in (scores, aligned))
             self._follows_index = not by_position < by_index
 
     def _chosen(self, columns: list[Any]) -> int | list[int]:
-        """The index of the column for each part of the answer, or of the one for a single part."""
+        """Returns the column index of each output, or a single index for a scalar output."""
         kind, names = self._answer.get("kind"), self._answer.get("names", [])
         texts = [str(column) for column in columns]
         if self._outputs:
@@ -182,7 +182,7 @@ class Predictor:
             indexes = default_columns(texts, kind, names)
         if indexes is None:
             raise ValueError(
-                f"predict returned the columns {', '.join(texts)}, but the answer has "
+                f"predict returned the columns {', '.join(texts)}, but the family expects "
                 f"{', '.join(self._outputs or names)}: give them these names, or return an array "
                 "in this order"
             )
@@ -193,18 +193,18 @@ class Predictor:
 
 def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> list[int] | None:
     """The columns to return if a model records none; None if a name contradicts its position."""
-    everything = list(range(len(columns)))
+    all_indexes = list(range(len(columns)))
     if len(names) < 2:
         positive = [i for i, column in enumerate(columns) if _spelled(column) in _POSITIVE]
         is_binary = kind == "probability" and len(columns) == 2 and len(positive) == 1
-        return positive if is_binary else everything
+        return positive if is_binary else all_indexes
     indexes = [column_named(name, columns) for name in names]
-    known = [index for index in indexes if index is not None]
-    if len(set(known)) == len(names):
-        return known
-    is_numbered = list(columns) == [str(index) for index in everything]  # as for an array
+    matches = [index for index in indexes if index is not None]
+    if len(set(matches)) == len(names):
+        return matches
+    is_numbered = list(columns) == [str(index) for index in all_indexes]  # as for an array
     fits = all(index in (None, part) for part, index in enumerate(indexes))
-    return everything if is_numbered or fits else None
+    return all_indexes if is_numbered or fits else None
 
 
 def _names(result: Any) -> list[str]:
@@ -217,14 +217,14 @@ def _names(result: Any) -> list[str]:
 
 
 def _refuse_times(result: Any) -> None:
-    """NumPy would turn them into numbers of an unstated unit, and NaT into -9.2e18."""
+    """Rejects times, which NumPy would convert to unitless numbers (and NaT to -9.2e18)."""
     dtypes = result.dtypes if isinstance(result, pd.DataFrame) else [getattr(result, "dtype", None)]
     if any(getattr(dtype, "kind", "") in ("m", "M") for dtype in dtypes):
         raise ValueError("times and timedeltas have no unit as numbers; use total_seconds()")
 
 
 def _labelled(result: Any) -> Any:
-    """A result that has names or an index, as a data frame or series; others as they are."""
+    """Converts a result with names or an index to pandas; other results are unchanged."""
     if isinstance(result, np.ndarray) and result.dtype.names:  # a record array, maybe masked
         return pd.DataFrame({name: _labelled(result[name].ravel()) for name in result.dtype.names})
     if isinstance(result, tuple) and hasattr(result, "_asdict"):
@@ -241,14 +241,14 @@ def _labelled(result: Any) -> Any:
             return pd.DataFrame(list(result))
         if isinstance(result[0], pd.Series) and result[0].index.dtype.kind == "O":
             return pd.DataFrame([dict(row) for row in result])
-    # Tables of Arrow, and frames of Polars.
+    # Arrow tables and Polars frames.
     if names := getattr(result, "column_names", None) or getattr(result, "columns", None):
         return pd.DataFrame({name: np.asarray(result[name]) for name in names})
     return result
 
 
 def column_named(name: str, columns: Sequence[Any]) -> int | None:
-    """The only column with this name, or else with this name as a word, as in ``p_late``."""
+    """Returns the index of the only column that equals or contains a name, as in ``p_late``."""
     word = re.compile(rf"(?<![a-z0-9.]){re.escape(name.lower())}(?![a-z0-9.])")
     for is_match in (
         lambda column: str(column) == name,
@@ -261,7 +261,7 @@ def column_named(name: str, columns: Sequence[Any]) -> int | None:
 
 
 def _spelled(name: Any) -> str:
-    """One spelling for names such as ``True`` and ``true``, or ``1`` and ``1.0``."""
+    """Normalizes a name, so that ``True`` equals ``true`` and ``1`` equals ``1.0``."""
     try:
         return repr(float(str(name)))
     except ValueError:
@@ -269,9 +269,9 @@ def _spelled(name: Any) -> str:
 
 
 def _serve(stream: Any, folder: Path) -> None:
-    about = json.loads((folder / ABOUT).read_bytes())
+    metadata = json.loads((folder / ABOUT).read_bytes())
     try:
-        predictor = Predictor(_loaded(folder, about), about)
+        predictor = Predictor(_loaded(folder, metadata), metadata)
     except BaseException:
         send(stream, {"error": traceback.format_exc()})
         return
@@ -290,11 +290,14 @@ def _serve(stream: Any, folder: Path) -> None:
 
 
 def main() -> None:
-    """Answers on the socket whose number is the first argument, until it is closed."""
-    os.dup2(2, 1)  # what the code prints belongs into the log
-    with suppress(OSError, AttributeError):  # only Linux ends it with the thread that started it
+    """Serves predictions on the socket descriptor in ``argv[1]`` until the socket closes."""
+    os.dup2(2, 1)  # send the model's stdout to the log
+    with suppress(OSError, AttributeError):  # exit with the parent thread (Linux only)
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    for kind in (resource.RLIMIT_DATA, resource.RLIMIT_CPU):  # those of a parent that checks models
+    for kind in (
+        resource.RLIMIT_DATA,
+        resource.RLIMIT_CPU,
+    ):  # lift limits set by a validating parent
         with suppress(ValueError, OSError):
             resource.setrlimit(kind, (resource.getrlimit(kind)[1],) * 2)
     with socket(fileno=int(sys.argv[1])) as channel, channel.makefile("rwb") as stream:

@@ -15,25 +15,26 @@ from pathlib import Path
 
 from tondo.features.errors import BadInput
 
-_HINT = "Check the requirements of the model, and whether this machine reaches a package index."
+_HINT = "Check the model's requirements, and that this machine can reach a package index."
 
 
 def packages_for(requirements: Sequence[str]) -> Path | None:
-    """A folder with the packages, for the beginning of the import path; None if all are there.
+    """Installs requirements and returns the folder to prepend to the import path.
 
-    It is in the user's cache, and whole or not there. Raises BadInput if they cannot be installed.
+    Returns None if they are already installed. The folder is created atomically in the user's
+    cache. Raises BadInput if installation fails.
     """
     if all(map(_is_here, requirements)):
         return None
-    wanted = "\n".join((*sorted(requirements), sys.version))
-    folder = _cache() / hashlib.sha256(wanted.encode()).hexdigest()[:16]
+    cache_key = "\n".join((*sorted(requirements), sys.version))
+    folder = _cache() / hashlib.sha256(cache_key.encode()).hexdigest()[:16]
     if not folder.exists():
         folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as place:
-            new = Path(place, "packages")
-            _install(requirements, new)
+        with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as scratch:
+            staging = Path(scratch, "packages")
+            _install(requirements, staging)
             try:
-                new.rename(folder)
+                staging.rename(folder)
             except OSError:  # another process was faster
                 if not folder.exists():
                     raise
@@ -41,10 +42,10 @@ def packages_for(requirements: Sequence[str]) -> Path | None:
 
 
 def _is_here(requirement: str) -> bool:
-    """Whether this platform has exactly that version of a package, or any if none is named."""
-    name, _, wanted = requirement.partition("==")
+    """Returns whether a package is installed, at the pinned version if there is one."""
+    name, _, pinned_version = requirement.partition("==")
     with suppress(PackageNotFoundError, ValueError):
-        return wanted in ("", version(name).partition("+")[0])
+        return pinned_version in ("", version(name).partition("+")[0])
     return False
 
 
@@ -56,15 +57,15 @@ def _cache() -> Path:
 def _install(requirements: Sequence[str], folder: Path) -> None:
     uv = shutil.which("uv", path=os.pathsep.join((str(Path(sys.executable).parent), os.defpath)))
     tool = [uv, "pip", "install", "--python", sys.executable] if uv else _PIP
-    done = subprocess.run(
+    result = subprocess.run(
         [*tool, "--quiet", "--target", str(folder), *requirements],
         capture_output=True,
         text=True,
         check=False,
     )
-    if done.returncode:
-        last = done.stderr.strip().rpartition("\n")[2]
-        raise BadInput(f"{', '.join(requirements)} cannot be installed: {last}", _HINT)
+    if result.returncode:
+        last_line = result.stderr.strip().rpartition("\n")[2]
+        raise BadInput(f"{', '.join(requirements)} cannot be installed: {last_line}", _HINT)
 
 
 _PIP = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check"]

@@ -1,4 +1,4 @@
-"""The process of a model with code of its own, and its limits."""
+"""Manages a custom-code model's process and enforces its limits."""
 
 from __future__ import annotations
 
@@ -29,28 +29,28 @@ from tondo.training.package.own_code.rounding import rounded_in_matrix, rounding
 from tondo.training.package.own_code.values import split_kinds
 
 _LOOK_S, _LOOK_AGAIN_S = 0.1, 0.5
-"""How often the process is looked after while it answers, and its memory at most."""
+"""The polling interval during a prediction, and the minimum interval between memory checks."""
 _LOOK = struct.pack("@ll", 0, round(_LOOK_S * 1e6))
 _AT_ONCE = 65_536
 _KEPT = ("CUDA_VISIBLE_DEVICES", "HOME", "LANG", "LD_LIBRARY_PATH", "PATH", "TMPDIR", "TZ")
-"""The variables that the code gets. Others have the platform's secrets."""
+"""The environment variables passed to the model. Others may contain platform secrets."""
 _ONE_THREAD = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS"), "1")
 _log = logging.getLogger("tondo.serving")
 
 
 class CodeFailed(Exception):
-    """The code of a model raised an error, with which the message begins."""
+    """A model's code raised an error. The message is that error, followed by its traceback."""
 
     def __init__(self, trace: str) -> None:
         # The message follows the last frame, and may have several lines.
         _, frame, rest = trace.rpartition('\n  File "')
         lines = rest.splitlines()[1:] if frame else rest.splitlines()
-        last = " ".join(line for line in lines if line[:1].strip())
-        super().__init__(last if last == trace else f"{last}\n{trace}")
+        message = " ".join(line for line in lines if line[:1].strip())
+        super().__init__(message if message == trace else f"{message}\n{trace}")
 
 
 class ProcessEnded(Exception):
-    """The process of a model has ended, or was ended because it broke a limit."""
+    """A model's process exited, or was killed for exceeding a limit."""
 
 
 class ProcessInterrupted(ProcessEnded, Transient):
@@ -60,30 +60,30 @@ class ProcessInterrupted(ProcessEnded, Transient):
 class ModelProcess:
     """A process that has loaded a model from a folder. Only one thread may use it."""
 
-    def __init__(self, folder: Path, about: Mapping[str, Any]) -> None:
-        """Raises CodeFailed or ProcessEnded if it does not load."""
-        self._columns: Mapping[str, str] = about["columns"]
-        self._memory, self._seconds = about["memory"], about["time_limit"] / SECOND
+    def __init__(self, folder: Path, metadata: Mapping[str, Any]) -> None:
+        """Starts the process. Raises CodeFailed or ProcessEnded if the model fails to load."""
+        self._columns: Mapping[str, str] = metadata["columns"]
+        self._memory, self._seconds = metadata["memory"], metadata["time_limit"] / SECOND
         self.result_names: list[str] = []
         # An estimator converts to floats itself, or else has a ``Conversion`` that refuses.
-        self._warns_of_rounding = about["class"] != "estimator:Estimator"
+        self._warns_of_rounding = metadata["class"] != "estimator:Estimator"
         self._rounded: set[str] = set()
-        packages = packages_for(about["requirements"])
-        channel, theirs = socketpair()
-        with theirs:
+        packages = packages_for(metadata["requirements"])
+        channel, child_end = socketpair()
+        with child_end:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", main.__file__, str(theirs.fileno()), str(folder)],
-                pass_fds=[theirs.fileno()],
+                [sys.executable, "-P", main.__file__, str(child_end.fileno()), str(folder)],
+                pass_fds=[child_end.fileno()],
                 stdin=subprocess.DEVNULL,
                 env=_environment(packages),
                 cwd=folder,
                 start_new_session=True,
             )
-        self._about, self._next_look = psutil.Process(self._process.pid), 0.0
+        self._stats, self._next_memory_check = psutil.Process(self._process.pid), 0.0
         self._channel = channel
         for option in (SO_RCVTIMEO, SO_SNDTIMEO):  # Python's own timeout is another system call
             channel.setsockopt(SOL_SOCKET, option, _LOOK)
-        self._wait_until = time.monotonic() + about["load_limit"] / SECOND
+        self._wait_until = time.monotonic() + metadata["load_limit"] / SECOND
         try:
             self._receive()
         except BaseException:
@@ -91,30 +91,30 @@ class ModelProcess:
             raise
 
     def predict(self, matrix: Matrix) -> Floats:
-        """The answers for some rows. Raises CodeFailed, or ProcessEnded."""
+        """Scores a batch of rows. Raises CodeFailed or ProcessEnded."""
         numbers, others = split_kinds(matrix, self._columns)
         if self._warns_of_rounding:
             self._warn_once(rounded_in_matrix(matrix, numbers, self._columns))
         header = orjson.dumps({"rows": len(matrix), "others": others})
         self._wait_until = time.monotonic() + self._seconds
         self._send(header, numbers.tobytes())
-        about, content = self._receive()
-        return np.frombuffer(content).reshape(about["shape"])
+        reply, content = self._receive()
+        return np.frombuffer(content).reshape(reply["shape"])
 
     def has_leaked(self) -> bool:
-        """Whether it had more memory than its limit when this was last looked at."""
+        """Returns whether the process exceeds its memory limit; False if checked too recently."""
         now = time.monotonic()
-        if now < self._next_look:
+        if now < self._next_memory_check:
             return False
-        self._next_look = now + _LOOK_AGAIN_S
+        self._next_memory_check = now + _LOOK_AGAIN_S
         return bool(self.resident_bytes() > self._memory)
 
     def resident_bytes(self) -> int:
-        """The memory that it and its children have; 0 if it has ended."""
-        return tree_resident_bytes(self._about)
+        """Returns the resident memory of the process and its children, or 0 after exit."""
+        return tree_resident_bytes(self._stats)
 
     def end(self) -> None:
-        """Ends it, with all processes that it has started."""
+        """Kills the process and all of its children."""
         with suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
@@ -138,17 +138,17 @@ class ModelProcess:
     def _receive(self) -> tuple[Any, bytes]:
         data = self._read(bytearray(), main.SIZES.size)
         header, content = main.SIZES.unpack_from(data)
-        begin = main.SIZES.size + header
-        self._read(data, begin + content)
-        about = orjson.loads(data[main.SIZES.size : begin])
-        if about.get("names"):
-            self.result_names = about["names"]
-        if "error" in about:
-            raise CodeFailed(about["error"])
-        return about, bytes(data[begin:])
+        start = main.SIZES.size + header
+        self._read(data, start + content)
+        reply = orjson.loads(data[main.SIZES.size : start])
+        if reply.get("names"):
+            self.result_names = reply["names"]
+        if "error" in reply:
+            raise CodeFailed(reply["error"])
+        return reply, bytes(data[start:])
 
     def _read(self, data: bytearray, size: int) -> bytearray:
-        """Adds to the data until they have a size. There may be more, but of one message only."""
+        """Reads until ``data`` has at least ``size`` bytes, all from the same message."""
         while len(data) < size:
             try:
                 part = self._channel.recv(max(size - len(data), _AT_ONCE))
@@ -163,11 +163,11 @@ class ModelProcess:
         return data
 
     def _check(self) -> None:
-        """Raises ProcessEnded if the process has ended, or breaks a limit."""
+        """Raises ProcessEnded if the process has exited or exceeds a limit."""
         if self._process.poll() is not None:
             raise self._ended()
         if time.monotonic() > self._wait_until:
-            raise ProcessInterrupted("it did not answer within its time limit")
+            raise ProcessInterrupted("it did not respond within its time limit")
         if self.has_leaked():
             raise ProcessEnded(f"it used more memory than its limit of {self._memory / 1e9:g} GB")
 
@@ -175,11 +175,11 @@ class ModelProcess:
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(_LOOK_S)
         status = self._process.returncode
-        how = f"signal {-status}" if status and status < 0 else f"status {status}"
+        cause = f"signal {-status}" if status and status < 0 else f"status {status}"
         kind = ProcessInterrupted if status == -signal.SIGKILL else ProcessEnded
-        return kind(f"its process ended ({how})")
+        return kind(f"its process exited ({cause})")
 
 
 def _environment(packages: Path | None) -> dict[str, str]:
-    kept = {name: os.environ[name] for name in _KEPT if name in os.environ}
-    return {**_ONE_THREAD, **kept, **({"PYTHONPATH": str(packages)} if packages else {})}
+    variables = {name: os.environ[name] for name in _KEPT if name in os.environ}
+    return {**_ONE_THREAD, **variables, **({"PYTHONPATH": str(packages)} if packages else {})}

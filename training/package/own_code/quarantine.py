@@ -9,10 +9,10 @@ _NEVER = float("-inf")
 
 
 class Quarantine:
-    """Tracks the callers of one model; threads share it. Times are seconds of a monotonic clock.
+    """Tracks one model's callers. Thread-safe; times are monotonic seconds.
 
-    A caller is quarantined for ten minutes if its requests alone end the process, and that is not
-    the first time in ten minutes that the process ends.
+    A caller is quarantined for ten minutes if the process dies while handling only that caller's
+    requests, and had already died in the previous ten minutes.
     """
 
     def __init__(self) -> None:
@@ -26,14 +26,14 @@ class Quarantine:
         return now - self._ended_at < _MEMORY_S
 
     def process_ended(self, callers: set[int], now: float) -> None:
-        """Notes that the process ended while it had the requests of these callers."""
+        """Records that the process exited while handling these callers' requests."""
         with self._lock:
             if len(callers) == 1 and self.has_recent_exit(now):
                 self._blamed_at |= dict.fromkeys(callers, now)
             self._ended_at = now
 
     def isolates(self, caller: int, now: float) -> bool:
-        """Whether a request needs a separate process. It does not if nobody else uses the model."""
+        """Returns whether a caller is quarantined while others are also using the model."""
         with self._lock:
             self._seen_at[caller] = now
             return self._is_blamed(caller, now) and any(

@@ -1,4 +1,4 @@
-"""Scores rows with code of the model's own, in a process that no other model uses."""
+"""Scores rows with a model's custom code in a dedicated process."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tondo.training.package.own_code.quarantine import Quarantine
 from tondo.training.package.runtimes.port import Runtime
 
 _MOST_ROWS, _BATCH_TIME = 1_024, 50 * MILLISECOND
-"""How many rows of several requests are answered at once, and how long that may take."""
+"""The maximum size and target duration of a batch that merges several requests."""
 _RECENT_S = 600
 _FOLDER = "tondo-model-"
 _log = logging.getLogger("tondo.serving")
@@ -43,9 +43,9 @@ _log = logging.getLogger("tondo.serving")
 
 @dataclass(slots=True, eq=False)
 class _Call:
-    """Some rows, and where their scores go. ``seconds`` is how long the model took for them.
+    """A queued prediction request. ``seconds`` is the time that the model spent on its batch.
 
-    A call without a ``caller`` is a check, which is answered alone.
+    A call without a ``caller`` is a health check, which is never batched with requests.
     """
 
     matrix: Matrix
@@ -56,11 +56,11 @@ class _Call:
 
 
 class OwnCodeRuntime(Runtime):
-    """Gives the model's process all rows that came while it answered others.
+    """Runs a custom-code model, batching requests that arrive while its process is busy.
 
-    A process that ends or breaks a limit is replaced. Rows that were with it are tried again, each
-    request alone, so that only the one that was the cause fails. A caller whose requests keep doing
-    that gets a second process, so that the others do not wait for its hangs and restarts.
+    A process that exits or exceeds a limit is restarted. Its requests are retried individually, so
+    that only the offending request fails. A caller that repeatedly causes this is moved to a second
+    process, so that other callers do not wait for its hangs and restarts.
     """
 
     is_apart = True
@@ -69,8 +69,8 @@ class OwnCodeRuntime(Runtime):
         """Raises CodeFailed or ProcessEnded if the model does not load."""
         self._quarantine = Quarantine()
         self._failures = deque[tuple[float, str]](maxlen=1_000)
-        self._new_desk = partial(_Desk, path, answer, self._quarantine, self._failures)
-        self._desk = self._new_desk()
+        self._new_worker = partial(_Desk, path, answer, self._quarantine, self._failures)
+        self._desk = self._new_worker()
         self._isolated: _Desk | None = None
         self._lock = threading.Lock()
         weakref.finalize(self, self._desk.close)
@@ -78,11 +78,11 @@ class OwnCodeRuntime(Runtime):
 
     def predict(self, matrix: Matrix) -> Floats:
         call = _Call(matrix, CALLER.get(), current_deadline())
-        with self._lock:  # so that no call is put behind the end of a desk
+        with self._lock:  # so that no call is queued on a closed worker
             self._desk_of(CALLER.get()).put(call)
-        left = call.deadline.left()
+        remaining = call.deadline.left()
         try:
-            return call.scores.result(None if left > DAY else left / SECOND)
+            return call.scores.result(None if remaining > DAY else remaining / SECOND)
         except TimeoutError:
             call.scores.cancel()
             raise _too_late() from None
@@ -101,8 +101,8 @@ class OwnCodeRuntime(Runtime):
         now = time.monotonic()
         if self._quarantine.isolates(caller, now):
             if self._isolated is None:
-                _log.warning("a caller keeps ending the process of a model, and gets its own")
-                self._isolated = self._new_desk(self._desk)
+                _log.warning("a caller keeps crashing a model process and is now isolated")
+                self._isolated = self._new_worker(self._desk)
                 self._close_isolated = weakref.finalize(self, self._isolated.close)
             return self._isolated
         if self._isolated is not None and not self._quarantine.has_recent_exit(now):
@@ -114,7 +114,7 @@ class OwnCodeRuntime(Runtime):
         return self._desk.process.resident_bytes()
 
     def trouble(self) -> str:
-        """How often its code has failed in the last minutes, and the latest reason; "" if never."""
+        """Summarizes recent failures of the model's code, or returns "" if there were none."""
         since = time.monotonic() - _RECENT_S
         recent = [why for at, why in [*self._failures] if at > since]
         if not recent:
@@ -128,9 +128,9 @@ class OwnCodeRuntime(Runtime):
 
 
 class _Desk:
-    """Takes calls to one process of a model, in a thread that ends with it.
+    """A thread that feeds queued calls to one model process.
 
-    If the model does not load, the calls go to the desk ``instead``.
+    If the model fails to load, calls are forwarded to the ``fallback`` worker.
     """
 
     process: ModelProcess
@@ -141,16 +141,16 @@ class _Desk:
         answer: Answer,
         quarantine: Quarantine,
         failures: deque[tuple[float, str]],
-        instead: _Desk | None = None,
+        fallback: _Desk | None = None,
     ) -> None:
         self._path = path
         self._answer = answer
         self._quarantine = quarantine
         self._failures = failures
-        self._instead = instead
+        self._fallback = fallback
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
-        self._broken = ""
-        self._most_rows = 1.0
+        self._restart_reason = ""
+        self._max_rows = 1.0
         self.loaded: Future[None] = Future()
         threading.Thread(target=self._work, name="tondo:model", daemon=True).start()
 
@@ -159,21 +159,21 @@ class _Desk:
         self._calls.put(call)
 
     def close(self) -> None:
-        """Ends the process after the calls that are queued."""
+        """Stops the process after the queued calls finish."""
         self._calls.put(None)
 
     def _work(self) -> None:
-        """Loads the model and answers until the desk is closed."""
-        with own_folder() as place:
-            self._folder = Path(place)
+        """Loads the model and serves calls until the worker is closed."""
+        with own_folder() as path:
+            self._folder = Path(path)
             try:
                 with ZipFile(self._path) as archive:
-                    archive.extractall(place)
-                self._about = orjson.loads((self._folder / ABOUT).read_bytes())
-                self._about |= {"answer": self._answer.data()}
-                (self._folder / ABOUT).write_bytes(orjson.dumps(self._about))
-                self._batch_seconds = self._about.get("batch_time", _BATCH_TIME) / SECOND
-                self.process = ModelProcess(self._folder, self._about)
+                    archive.extractall(path)
+                self._metadata = orjson.loads((self._folder / ABOUT).read_bytes())
+                self._metadata |= {"answer": self._answer.data()}
+                (self._folder / ABOUT).write_bytes(orjson.dumps(self._metadata))
+                self._batch_seconds = self._metadata.get("batch_time", _BATCH_TIME) / SECOND
+                self.process = ModelProcess(self._folder, self._metadata)
             except Exception as error:
                 self.loaded.set_exception(error)
                 self._pass_on(error)
@@ -187,15 +187,15 @@ class _Desk:
             self.process.end()
 
     def _pass_on(self, error: Exception) -> None:
-        if self._instead is not None:
-            _log.error("the second process of a model does not start", exc_info=error)
+        if self._fallback is not None:
+            _log.error("failed to start the isolated model process", exc_info=error)
             while (call := self._calls.get()) is not None:
-                self._instead.put(call)
+                self._fallback.put(call)
 
     def _waiting(self) -> Sequence[_Call]:
-        """The calls that wait, at least one. Raises _Closed."""
+        """Blocks for at least one call and returns the next batch. Raises _Closed on shutdown."""
         calls, rows = list[_Call](), 0
-        while not calls or (rows + 1 <= self._most_rows and not self._calls.empty()):
+        while not calls or (rows + 1 <= self._max_rows and not self._calls.empty()):
             call = self._calls.get()
             if call is None and calls:
                 self.close()  # again, so that it takes effect once these calls are answered
@@ -208,7 +208,7 @@ class _Desk:
         return calls
 
     def _batches(self, calls: Sequence[_Call]) -> Iterable[Sequence[_Call]]:
-        """Separates checks from requests, and callers while it is unclear who ends the process."""
+        """Splits checks from requests and, after a recent crash, requests by caller."""
         is_separated = self._quarantine.has_recent_exit(time.monotonic())
         batches = defaultdict[int | None, list[_Call]](list)
         for call in calls:
@@ -232,7 +232,7 @@ class _Desk:
             call.scores.set_result(part)
 
     def _failed(self, calls: Sequence[_Call], error: Exception) -> None:
-        """Fails a single call, and tries each of several again."""
+        """Fails a single call, or retries a batch's calls individually."""
         now = time.monotonic()
         if isinstance(error, ProcessEnded):
             self._quarantine.process_ended({c.caller for c in calls if c.caller is not None}, now)
@@ -251,36 +251,36 @@ class _Desk:
         try:
             scores = self.process.predict(matrix)
         except ProcessEnded as error:
-            self._broken = str(error)
+            self._restart_reason = str(error)
             raise
         seconds = time.perf_counter() - started
         batches = self._batch_seconds / seconds
-        self._most_rows = min(_MOST_ROWS, batches * len(matrix))
+        self._max_rows = min(_MOST_ROWS, batches * len(matrix))
         if self.process.has_leaked():
-            self._broken = "it has more memory than its limit"
+            self._restart_reason = "it exceeded its memory limit"
         expected = self._answer.shape(len(matrix))
         if scores.shape != expected:
-            what = f"predict returned the shape {scores.shape}, not {expected}"
+            message = f"predict returned the shape {scores.shape}, not {expected}"
             if scores.shape[:1] != expected[:1]:
-                what += ": it must answer for every row once, so drop or repeat none of its index"
-            raise CodeFailed(what)
+                message += ": return one prediction per row, without dropping or repeating any"
+            raise CodeFailed(message)
         return scores, seconds
 
     def _mend(self) -> None:
-        """Replaces the process if it has ended or broken a limit."""
-        if not self._broken:
+        """Restarts the process if it has exited or exceeded a limit."""
+        if not self._restart_reason:
             return
-        _log.warning("the process of a model is replaced: %s", self._broken)
+        _log.warning("restarting the model process: %s", self._restart_reason)
         self.process.end()
         try:
-            self.process = ModelProcess(self._folder, self._about)
-            self._broken = ""
+            self.process = ModelProcess(self._folder, self._metadata)
+            self._restart_reason = ""
         except Exception:
-            _log.exception("the process of a model does not start")
+            _log.exception("failed to restart the model process")
 
 
 def _still_awaited(calls: Sequence[_Call]) -> list[_Call]:
-    """Ends the calls whose deadline has passed, and returns the others."""
+    """Fails calls whose deadline has passed, and returns the rest."""
     awaited = []
     for call in calls:
         if call.deadline.left():
@@ -292,19 +292,19 @@ def _still_awaited(calls: Sequence[_Call]) -> list[_Call]:
 
 def _too_late() -> DeadlinePassed:
     return DeadlinePassed(
-        "the model did not answer before the deadline of the request",
-        "Allow it more time, or send fewer rows at once.",
+        "the model did not respond before the request deadline",
+        "Increase the timeout, or send fewer rows per request.",
     )
 
 
 @contextmanager
 def own_folder() -> Iterator[str]:
-    """A temporary folder. Those of processes that were killed are removed first."""
-    for left in Path(gettempdir()).glob(f"{_FOLDER}*"):
-        if not psutil.pid_exists(int(left.name.split("-")[2])):
-            shutil.rmtree(left, ignore_errors=True)
-    with TemporaryDirectory(prefix=f"{_FOLDER}{os.getpid()}-", ignore_cleanup_errors=True) as place:
-        yield place
+    """Yields a temporary folder, after removing those left behind by killed processes."""
+    for leftover in Path(gettempdir()).glob(f"{_FOLDER}*"):
+        if not psutil.pid_exists(int(leftover.name.split("-")[2])):
+            shutil.rmtree(leftover, ignore_errors=True)
+    with TemporaryDirectory(prefix=f"{_FOLDER}{os.getpid()}-", ignore_cleanup_errors=True) as path:
+        yield path
 
 
 class _Closed(Exception):

@@ -1,4 +1,4 @@
-"""What models with code of their own read: a matrix of objects, with the values as they are.
+"""Builds the input for custom-code models: an object matrix of unencoded values.
 
 Missing values are None. A list is one value.
 """
@@ -38,20 +38,20 @@ from tondo.training.package.unknown import UNKNOWN
 def whole_columns(
     plan: ServicePlan, columns: Sequence[MatrixColumn], is_declared: bool
 ) -> tuple[MatrixColumn, ...]:
-    """The columns of a model with lists as one value.
+    """Returns a model's columns without expanding lists or tokenizing strings.
 
-    Unless they are declared, texts that no other model can read are added, such as names.
+    Unless the columns were declared, free-form string outputs such as names are added.
     """
-    whole = [replace(column, length=None, tokenizer=None) for column in columns]
+    result = [replace(column, length=None, tokenizer=None) for column in columns]
     if not is_declared:
-        known = {column.name for column in columns}
+        names = {column.name for column in columns}
         texts = (name for name, dtype in output_types(plan).items() if dtype == TEXT)
-        whole += [MatrixColumn(name, Col(name)) for name in texts if name not in known]
-    return tuple(whole)
+        result += [MatrixColumn(name, Col(name)) for name in texts if name not in names]
+    return tuple(result)
 
 
 def kinds_of(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> dict[str, str]:
-    """What each column has: numbers, which include bools, texts or lists."""
+    """Returns each column's kind: number (including bool), text or list."""
     schema = output_types(plan)
     return {column.name: _kind(column.expr, schema) for column in columns}
 
@@ -86,37 +86,37 @@ def _matrix_of(rows: Sequence[Values]) -> Matrix:
 
 
 def split_kinds(matrix: Matrix, kinds: Mapping[str, str]) -> tuple[Floats, dict[str, list[Any]]]:
-    """The numbers of a matrix, and its other columns by name."""
-    numbers = [place for place, kind in enumerate(kinds.values()) if kind == NUMBER]
+    """Splits a matrix into a float64 matrix and a dictionary of its non-numeric columns."""
+    numbers = [index for index, kind in enumerate(kinds.values()) if kind == NUMBER]
     others = {
-        name: matrix[:, place].tolist()
-        for place, (name, kind) in enumerate(kinds.items())
+        name: matrix[:, index].tolist()
+        for index, (name, kind) in enumerate(kinds.items())
         if kind != NUMBER
     }
     return matrix[:, numbers].astype(np.float64), others
 
 
 def frame_of_values(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> Any:
-    """The columns of a table as the data frame that a model gets."""
+    """Converts a table to the data frame that is passed to a model."""
     kinds = kinds_of(plan, columns)
     return frame_of(kinds, *split_kinds(compile_value_table(plan, columns)(table), kinds))
 
 
 def coding(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callable[[Matrix], Matrix]:
-    """Returns a function that turns values into numbers, with which drift is measured.
+    """Returns a function that encodes values as numbers for drift monitoring.
 
-    Texts become their places among the categories. Lists, and texts without any, are missing.
+    Strings become category indexes. Lists, and strings without categories, become NaN.
     """
     codes, kinds = category_codes(columns), kinds_of(plan, columns)
 
-    def numbers(matrix: Matrix) -> Matrix:
+    def encode(matrix: Matrix) -> Matrix:
         coded = np.full(matrix.shape, np.nan, np.float32)
-        for place, (name, kind) in enumerate(kinds.items()):
+        for index, (name, kind) in enumerate(kinds.items()):
             if kind == NUMBER:
-                coded[:, place] = matrix[:, place].astype(np.float64)
+                coded[:, index] = matrix[:, index].astype(np.float64)
             elif name in codes:
-                known, texts = codes[name], matrix[:, place]
-                coded[:, place] = [np.nan if t is None else known.get(t, UNKNOWN) for t in texts]
+                vocab, texts = codes[name], matrix[:, index]
+                coded[:, index] = [np.nan if t is None else vocab.get(t, UNKNOWN) for t in texts]
         return coded
 
-    return numbers
+    return encode

@@ -1,4 +1,4 @@
-"""Runtimes: one interface, and an implementation for each format of a model."""
+"""The runtime interface and its implementation for each model format."""
 
 from __future__ import annotations
 
@@ -26,26 +26,26 @@ FILES = {
 }
 """The file that each runtime reads."""
 _LIBRARIES = (("libtorch_global_deps.so", os.RTLD_GLOBAL), ("libtorch.so", os.RTLD_LOCAL))
-"""In the order and mode in which PyTorch loads them. They do not use Python."""
+"""PyTorch's native libraries, in its load order and modes. They do not call Python."""
 _SWITCH_INTERVAL_S = 0.0005
 
 
 def open_runtime(kind: str, folder: Path, answer: Answer = PROBABILITY) -> Runtime:
     """Loads the model of a verified package with the given runtime, importing only its library.
 
-    ``answer`` says which of the outputs of an ONNX model count, and that quantiles must not cross.
+    ``answer`` selects the outputs of an ONNX model and determines whether quantiles are sorted.
     Raises DamagedData if the runtime is unknown or rejects the file, and Unfinished if loading
     times out.
     """
     try:
         runtime = _open(kind, folder / FILES[kind], answer)
     except Exception as error:
-        what = f"{kind} could not load the model: {reason(error)}"
+        message = f"{kind} could not load the model: {reason(error)}"
         if is_transient(error):
-            raise Unfinished(what, BUSY_HINT) from error
-        raise DamagedData(what, install_hint(error) or "Train or import it again.") from error
-    several = answer.kind == "quantiles" and not answer.is_single
-    return OrderedRuntime(runtime, answer) if several else runtime
+            raise Unfinished(message, BUSY_HINT) from error
+        raise DamagedData(message, install_hint(error) or "Train or import it again.") from error
+    needs_sorting = answer.kind == "quantiles" and not answer.is_single
+    return OrderedRuntime(runtime, answer) if needs_sorting else runtime
 
 
 def foresee_runtime(folder: Path) -> None:
@@ -91,7 +91,7 @@ def _load_torch() -> None:
     if "torch" in sys.modules:
         return
     _link()
-    interval, collects = sys.getswitchinterval(), gc.isenabled()
+    interval, gc_enabled = sys.getswitchinterval(), gc.isenabled()
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
     gc.disable()
     try:
@@ -100,7 +100,7 @@ def _load_torch() -> None:
         gc.freeze()  # PyTorch stays loaded, so the collector can ignore its objects
     finally:
         sys.setswitchinterval(interval)
-        if collects:
+        if gc_enabled:
             gc.enable()
 
 

@@ -1,4 +1,4 @@
-"""Converts XGBoost models to ONNX, which other servers need for a comparison."""
+"""Converts XGBoost models to ONNX for benchmarks against other model servers."""
 
 from __future__ import annotations
 

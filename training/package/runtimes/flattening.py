@@ -17,15 +17,14 @@ from tondo.training.package.structure.forest import LEAF
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Forest:
-    """The nodes of all trees, with one entry each.
+    """A tree ensemble as arrays with one entry per node.
 
-    A row goes left if the value of ``column`` is less than ``split``, or if it is missing and
-    ``missing_left`` is true. ``choices`` has the nodes that decide by category instead: whether
-    each code, and last a missing value, goes right. Both children of a leaf are LEAF; it has a
-    ``score``.
+    A row goes left if its ``column`` value is less than ``split``, or is missing and
+    ``missing_left`` is true. For categorical splits, ``choices`` says whether each code goes right;
+    its last entry is for missing values. A leaf has a ``score``, and both of its children are LEAF.
 
-    ``roots`` are sorted by the part of the answer that a tree adds to, with as many trees for each.
-    ``base`` has the constant of each part, and ``transform`` is a name in TRANSFORMS.
+    ``roots`` are sorted by output, with the same number of trees per output. ``base`` holds each
+    output's intercept, and ``transform`` is a name in TRANSFORMS.
     """
 
     left: Ints
@@ -41,17 +40,17 @@ class Forest:
 
 
 def flatten(forest: Forest, columns: int) -> bytes:
-    """The content of ``trees.safetensors`` for a matrix with so many columns.
+    """Serializes a forest with ``columns`` inputs as ``trees.safetensors``.
 
     The parity check must compare its scores with the library's own before it is used.
     """
     levels = _levels(forest)
     order = np.concatenate(levels)
     transform = TRANSFORMS.index(forest.transform)
-    about = [len(forest.roots), len(levels) - 1, transform, len(forest.base)]
+    header = [len(forest.roots), len(levels) - 1, transform, len(forest.base)]
     choices, virtual = _choices(forest, columns)
     arrays = _by_level(forest, order, columns, virtual)
-    return save({**arrays, **choices, "about": np.array(about, dtype=np.int32)})
+    return save({**arrays, **choices, "about": np.array(header, dtype=np.int32)})
 
 
 def _levels(forest: Forest) -> list[Ints]:
@@ -63,28 +62,28 @@ def _levels(forest: Forest) -> list[Ints]:
 
 
 def _choices(forest: Forest, columns: int) -> tuple[dict[str, npt.NDArray[Any]], dict[int, int]]:
-    """The tables of the nodes that decide by category, and the place of each among the values.
+    """Returns lookup tables for categorical splits, and each split's virtual column index.
 
-    Each such node gets a value of its own, 0 or 1, which is looked up by the code of its column.
+    A virtual column holds 0 or 1, looked up by the row's category code.
     """
-    arrays, places = dict[str, npt.NDArray[Any]](), dict[int, int]()
+    arrays, indexes = dict[str, npt.NDArray[Any]](), dict[int, int]()
     for column in sorted({int(forest.column[node]) for node in forest.choices}):
         nodes = [node for node in forest.choices if forest.column[node] == column]
         tables = np.stack([forest.choices[node] for node in nodes], axis=1)
-        kept, known = np.unique(tables, axis=1, return_inverse=True)
+        unique, inverse = np.unique(tables, axis=1, return_inverse=True)
         start = 2 * columns + 1 + sum(array.shape[1] for array in arrays.values())
-        places |= {node: start + int(k) for node, k in zip(nodes, known.ravel(), strict=True)}
+        indexes |= {node: start + int(k) for node, k in zip(nodes, inverse.ravel(), strict=True)}
         # The safetensors library would write the memory of a transposed array as it is.
-        arrays[f"{CHOICES}{column}"] = np.ascontiguousarray(kept, dtype=np.uint8)
-    return arrays, places
+        arrays[f"{CHOICES}{column}"] = np.ascontiguousarray(unique, dtype=np.uint8)
+    return arrays, indexes
 
 
 def _by_level(
     forest: Forest, order: Ints, columns: int, virtual: Mapping[int, int]
 ) -> dict[str, npt.NDArray[Any]]:
     """The arrays of TreesRuntime, with the nodes in this order."""
-    place = np.empty(len(forest.left), dtype=np.int64)
-    place[order] = np.arange(len(order))
+    index = np.empty(len(forest.left), dtype=np.int64)
+    index[order] = np.arange(len(order))
     column = forest.column + columns * forest.missing_left
     split = forest.split.copy()
     if virtual:
@@ -95,7 +94,7 @@ def _by_level(
     return {
         "column": np.where(is_leaf, 2 * columns, column[order]).astype(np.int32),
         "split": np.where(is_leaf, np.float32(np.inf), split[order]),
-        "left": np.where(is_leaf, place[order], place[forest.left[order]]).astype(np.int32),
+        "left": np.where(is_leaf, index[order], index[forest.left[order]]).astype(np.int32),
         "score": np.where(is_leaf, forest.score[order], np.float32(0)),
         "base": forest.base,
     }

@@ -1,7 +1,7 @@
-"""Networks whose large layers have weights of 8 bits.
+"""Quantizes the large layers of a network to 8-bit weights.
 
-A layer rounds its inputs to whole numbers, row by row, and multiplies those. The sums are exact in
-float32, so that a score depends neither on the other rows nor on the processor.
+Each layer also quantizes its inputs, row by row. The integer sums are exact in float32, so a score
+depends on neither the batch nor the processor.
 """
 
 from __future__ import annotations
@@ -10,27 +10,29 @@ import torch
 from torch.nn import functional
 
 LARGE = 1 << 20
-"""Parts with fewer weights would be slower: rounding the inputs takes longer than it saves."""
+"""The minimum number of weights to quantize. In smaller layers, the overhead exceeds the gain."""
 _MOST, _LEAST = 127, 1e-30
 _FEW, _STEP = 32, 64
-"""PyTorch's kernel is the fastest for so few rows. It crashes unless all rows of weights begin at
-multiples of 16 bytes; this is a cache line."""
+"""The largest batch for which PyTorch's int8 kernel is fastest, and the weight alignment.
+
+The kernel crashes unless weight rows are 16-byte aligned; 64 bytes is a cache line.
+"""
 
 
 class Int8Linear(torch.nn.Module):  # type: ignore[misc]
-    """A fully connected layer. ``scale`` turns the weights of an output back into numbers."""
+    """A linear layer with int8 weights. ``scale`` dequantizes each output's weights."""
 
     weight: torch.Tensor
 
     def __init__(self, weight: torch.Tensor, bias: torch.Tensor) -> None:
         super().__init__()
-        small, scale = _rounded(weight.detach())
-        self.register_buffer("weight", small)
+        quantized, scale = _rounded(weight.detach())
+        self.register_buffer("weight", quantized)
         self.register_buffer("scale", scale)
         self.register_buffer("bias", bias.detach())
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
-        """The outputs for inputs of shape (…, inputs), in their type."""
+        """Applies the layer to a tensor of shape (…, inputs), preserving its dtype."""
         flat = rows.reshape(-1, rows.shape[-1]).float()
         size = _size(flat)
         outputs = self._sums((flat / size).round_()) * size * self.scale.float()
@@ -38,38 +40,39 @@ class Int8Linear(torch.nn.Module):  # type: ignore[misc]
             (outputs + self.bias.float()).reshape(*rows.shape[:-1], len(self.weight)).to(rows.dtype)
         )
 
-    def _sums(self, whole: torch.Tensor) -> torch.Tensor:
-        """The products of whole numbers, rounded to bfloat16."""
-        if len(whole) <= _FEW and whole.shape[1] % _STEP == 0 and whole.device.type == "cpu":
-            if self.weight.data_ptr() % _STEP:  # as it was in its file
+    def _sums(self, ints: torch.Tensor) -> torch.Tensor:
+        """Multiplies quantized inputs by the weights, and rounds the result to bfloat16."""
+        if len(ints) <= _FEW and ints.shape[1] % _STEP == 0 and ints.device.type == "cpu":
+            if self.weight.data_ptr() % _STEP:  # weights loaded from a file may be unaligned
                 self.weight = self.weight.clone()
             ones = torch.ones(len(self.weight), dtype=torch.bfloat16)
-            return torch._weight_int8pack_mm(whole.bfloat16(), self.weight, ones).float()
-        return (whole @ self.weight.float().T).bfloat16().float()
+            return torch._weight_int8pack_mm(ints.bfloat16(), self.weight, ones).float()
+        return (ints @ self.weight.float().T).bfloat16().float()
 
 
 class Int8Embedding(torch.nn.Module):  # type: ignore[misc]
-    """A table of vectors."""
+    """An embedding table with int8 weights."""
 
     def __init__(self, weight: torch.Tensor) -> None:
         super().__init__()
-        small, scale = _rounded(weight.detach())
+        quantized, scale = _rounded(weight.detach())
         self.num_embeddings, self.embedding_dim = weight.shape
-        self.register_buffer("weight", small)
+        self.register_buffer("weight", quantized)
         self.register_buffer("scale", scale)
 
     def forward(self, places: torch.Tensor) -> torch.Tensor:
-        """The vectors at these places."""
+        """Returns the dequantized vectors at the given indexes."""
         return self.weight[places] * self.scale[places][..., None]
 
 
 class Int8Layer(torch.nn.Module):  # type: ignore[misc]
-    """A layer of a transformer; only its attention computes with all bits."""
+    """A transformer layer with int8 weights. Attention runs in full precision."""
 
     def __init__(self, layer: torch.nn.TransformerEncoderLayer) -> None:
         super().__init__()
         attention = layer.self_attn
         self.heads = attention.num_heads
+        # The attention's input and output projections. Saved weights use these attribute names.
         self.asked = Int8Linear(attention.in_proj_weight, attention.in_proj_bias)
         self.told = Int8Linear(attention.out_proj.weight, attention.out_proj.bias)
         self.inner = Int8Linear(layer.linear1.weight, layer.linear1.bias)
@@ -81,27 +84,27 @@ class Int8Layer(torch.nn.Module):  # type: ignore[misc]
         texts, tokens, width = vectors.shape
         parts = self.asked(vectors).view(texts, tokens, 3, self.heads, width // self.heads)
         query, key, value = parts.permute(2, 0, 3, 1, 4)
-        known = ~src_key_padding_mask[:, None, None]
-        mixed = functional.scaled_dot_product_attention(query, key, value, attn_mask=known)
+        mask = ~src_key_padding_mask[:, None, None]
+        mixed = functional.scaled_dot_product_attention(query, key, value, attn_mask=mask)
         vectors = self.norm1(vectors + self.told(mixed.transpose(1, 2).reshape(vectors.shape)))
         return self.norm2(vectors + self.outer(functional.gelu(self.inner(vectors))))
 
 
 def with_int8(module: torch.nn.Module) -> int:
-    """Replaces the large layers in a module; returns their number."""
+    """Quantizes a module's large layers in place, and returns how many were replaced."""
     count = 0
     for name, part in module.named_children():
-        small = _replaced(part)
-        if small is None:
+        quantized = _replaced(part)
+        if quantized is None:
             count += with_int8(part)
         else:
-            setattr(module, name, small)
+            setattr(module, name, quantized)
             count += 1
     return count
 
 
 def _replaced(part: torch.nn.Module) -> torch.nn.Module | None:
-    """The same part with weights of 8 bits, if it is large and of a known kind."""
+    """Returns an int8 version of a layer, or None if it is small or unsupported."""
     if sum(each.numel() for each in part.parameters()) < LARGE:
         return None
     if isinstance(part, torch.nn.TransformerEncoderLayer):
@@ -114,11 +117,11 @@ def _replaced(part: torch.nn.Module) -> torch.nn.Module | None:
 
 
 def _rounded(weight: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-    """Whole numbers of 8 bits, and for each row the size of one."""
+    """Returns int8 weights and each row's scale."""
     size = _size(weight)
     return (weight / size).round().to(torch.int8), size[:, 0]
 
 
 def _size(rows: torch.Tensor) -> torch.Tensor:
-    """For each row, the step by which its numbers become whole ones up to 127."""
+    """Returns the scale that maps each row to the range [-127, 127]."""
     return rows.abs().amax(1, keepdim=True).clamp(min=_LEAST) / _MOST

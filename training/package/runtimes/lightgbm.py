@@ -14,7 +14,7 @@ from tondo.training.package.runtimes.port import Runtime
 
 
 class LightGBMRuntime(Runtime):
-    """Scores on a single thread."""
+    """Runs a LightGBM model on a single thread."""
 
     def __init__(self, path: Path) -> None:
         self._booster = lightgbm.Booster(model_str=path.read_text())
@@ -26,9 +26,9 @@ class LightGBMRuntime(Runtime):
 
 
 def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
-    """The SHAP values of each input for each part of the answer; see the one for XGBoost."""
+    """Returns SHAP values of shape (rows, parts, inputs + 1), with the base value last."""
     text = path.read_text()
-    if "\nis_linear=1" in text:  # LightGBM has none for linear trees
+    if "\nis_linear=1" in text:  # LightGBM has no SHAP values for linear trees
         return None
     booster = lightgbm.Booster(model_str=text)
     values = booster.predict(matrix, pred_contrib=True, num_threads=1)
@@ -36,12 +36,12 @@ def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> F
 
 
 def transform_of(path: Path) -> str:
-    """What turns the sum of a model's trees into its score."""
+    """Returns the name of the transform that converts the trees' sum to a score."""
     objective = path.read_text().partition("\nobjective=")[2].split(maxsplit=1)[0]
     return TRANSFORM_OF.get(objective, "none")
 
 
 def gains_of(path: Path, inputs: int) -> Floats:
-    """What all splits by each input have gained."""
+    """Returns each input's total split gain."""
     booster = lightgbm.Booster(model_str=path.read_text())
     return np.asarray(booster.feature_importance("gain"), dtype=np.float64)

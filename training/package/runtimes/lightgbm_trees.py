@@ -26,7 +26,7 @@ TRANSFORM_OF = {
         "none",
     ),
 }
-"""How each objective turns the sum of its trees into a score."""
+"""The transform that converts the trees' sum to a score, by objective."""
 _BY_CATEGORY, _MISSING_LEFT = 1, 2
 _ZERO_IS_MISSING, _NAN_IS_MISSING = 1, 2
 _ZERO = np.float32(1e-35)
@@ -38,7 +38,7 @@ Section = dict[str, str]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Tree:
-    """One tree with its leaves behind its inner nodes; children are places in it."""
+    """A tree whose leaves follow its inner nodes. Children are node indexes."""
 
     left: Ints
     right: Ints
@@ -47,20 +47,20 @@ class _Tree:
     missing_left: Bools
     score: Floats32
     sets: dict[int, Ints]
-    """The categories that go left, for each node that decides by them."""
+    """The categories that go left, for each categorical split."""
 
 
 def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest:
-    """The trees of a model file, whose columns have so many categories each (0: numbers).
+    """Parses a model file. ``categories`` holds each column's category count, 0 for numbers.
 
-    Without ``categories``, only the structure is read. Otherwise, a model whose scores are no plain
-    sum of such trees is refused. Raises DamagedData for that and for a damaged file.
+    Without ``categories``, only the structure is read. Raises DamagedData if the file is corrupt
+    or, with ``categories``, if the scores are not a plain sum of trees.
     """
-    about, *sections = _sections(content)
-    objective, *options = about["objective"].split()
-    parts = int(about["num_tree_per_iteration"])
+    header, *sections = _sections(content)
+    objective, *options = header["objective"].split()
+    parts = int(header["num_tree_per_iteration"])
     is_served = categories is not None
-    if is_served and (objective not in TRANSFORM_OF or "average_output" in about):
+    if is_served and (objective not in TRANSFORM_OF or "average_output" in header):
         raise DamagedData(f"the scores of {objective} are not a plain sum of trees")
     slopes = [option for option in options if option.startswith("sigmoid:")]
     if is_served and slopes not in ([], ["sigmoid:1"]):
@@ -89,7 +89,7 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
 
 
 def check_lightgbm(content: bytes, columns: int) -> None:
-    """Raises DamagedData unless a model consists of valid trees over so many columns."""
+    """Raises DamagedData unless a model consists of valid trees over ``columns`` inputs."""
     forest = forest_of(content)
     if count_reached(forest.left, forest.right, forest.roots) != len(forest.left):
         raise DamagedData("its trees have unreachable nodes")
@@ -97,10 +97,10 @@ def check_lightgbm(content: bytes, columns: int) -> None:
 
 
 def _sections(content: bytes) -> Iterator[Section]:
-    """The lines before the first tree, then those of each tree, as names with values."""
+    """Yields the header and then each tree as a dictionary of fields."""
     text, end, _ = content.decode().partition("\nend of trees")
     if not end:
-        raise DamagedData("it is truncated or not a model of LightGBM")
+        raise DamagedData("it is truncated or not a LightGBM model")
     for section in text.split("\nTree="):
         lines = (line.partition("=") for line in section.splitlines())
         yield {name: value for name, _, value in lines}
@@ -112,9 +112,9 @@ def _tree(section: Section, is_served: bool) -> _Tree:
         raise DamagedData("its leaves are linear models")
     scores = _numbers(section, "leaf_value", leaves)
     if leaves == 1:
-        one = np.full(1, LEAF)
-        nothing = np.zeros(1, dtype=np.float32)
-        return _Tree(one, one, np.zeros(1, np.int64), nothing, nothing > 0, scores, {})
+        leaf = np.full(1, LEAF)
+        zero = np.zeros(1, dtype=np.float32)
+        return _Tree(leaf, leaf, np.zeros(1, np.int64), zero, zero > 0, scores, {})
     inner = leaves - 1
     left, right, column, kind = (
         _numbers(section, name, inner).astype(np.int64)
@@ -126,13 +126,13 @@ def _tree(section: Section, is_served: bool) -> _Tree:
     if is_served and ((missing == _ZERO_IS_MISSING) & ~by_category).any():
         raise DamagedData("it takes zero for a missing value")
     is_left = np.where(missing == _NAN_IS_MISSING, (kind & _MISSING_LEFT) > 0, threshold >= 0)
-    none, numbers = np.full(leaves, LEAF), np.zeros(leaves, dtype=np.float32)
+    no_children, zeros = np.full(leaves, LEAF), np.zeros(leaves, dtype=np.float32)
     return _Tree(
-        left=np.append(_placed(left, inner), none),
-        right=np.append(_placed(right, inner), none),
+        left=np.append(_placed(left, inner), no_children),
+        right=np.append(_placed(right, inner), no_children),
         column=np.append(column, np.zeros(leaves, dtype=np.int64)),
-        split=np.append(_less_than(threshold), numbers),
-        missing_left=np.append(is_left & ~by_category, numbers > 0),
+        split=np.append(_less_than(threshold), zeros),
+        missing_left=np.append(is_left & ~by_category, zeros > 0),
         score=np.append(np.zeros(inner, dtype=np.float32), scores),
         sets=_sets(section, threshold, np.flatnonzero(by_category)),
     )
@@ -146,7 +146,7 @@ def _numbers(section: Section, name: str, count: int) -> Floats32:
 
 
 def _placed(children: Ints, inner: int) -> Ints:
-    """Converts children, which are negative for leaves, to places in the tree."""
+    """Converts LightGBM child references, which are negative for leaves, to node indexes."""
     return np.where(children < 0, inner + ~children, children)
 
 
@@ -165,16 +165,16 @@ def _sets(section: Section, threshold: Floats, nodes: Ints) -> dict[int, Ints]:
     words = np.array(section["cat_threshold"].split(), dtype=np.uint32)
     sets = {}
     for node in nodes.tolist():
-        place = int(threshold[node])
-        if not (0 <= place < len(bounds) - 1 and 0 <= bounds[place] <= bounds[place + 1]):
-            raise DamagedData("a set of its categories does not exist")
-        bits = words[bounds[place] : bounds[place + 1]]
+        index = int(threshold[node])
+        if not (0 <= index < len(bounds) - 1 and 0 <= bounds[index] <= bounds[index + 1]):
+            raise DamagedData("a split refers to a category set that does not exist")
+        bits = words[bounds[index] : bounds[index + 1]]
         sets[node] = np.flatnonzero((bits[:, None] >> np.arange(_WORD, dtype=np.uint32)) & 1)
     return sets
 
 
 def _choices(trees: Sequence[_Tree], starts: Ints, sizes: Sequence[int]) -> dict[int, Bools]:
-    """For each node that decides by category, which codes go right; missing values do."""
+    """Returns the codes that go right at each categorical split. Missing values go right."""
     choices = {}
     for tree, start in zip(trees, starts.tolist(), strict=True):
         for node, goes_left in tree.sets.items():

@@ -1,4 +1,4 @@
-"""Fully connected layers over numbers and categories, alone and as two towers."""
+"""Multilayer perceptrons and two-tower networks over numeric and categorical inputs."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from tondo.training.package.columns import FORGOTTEN
 from tondo.training.package.runtimes.network import Network
 
 MOST_SPREADS = 10.0
-"""Values further from the mean, in standard deviations, are taken for this far."""
+"""Inputs are clipped to this many standard deviations from the mean."""
 _MOST_AHEAD = 100_000_000
-"""The most values whose inputs are computed ahead; they take 8 bytes each."""
+"""The maximum number of input values to precompute; each takes 8 bytes."""
 _SMALL = 0.01
 _FIRST_SCALE = 5.0
 _FIRST_SPREAD = 0.3
 
 
 class Mlp(Network):
-    """Fully connected layers over scaled columns, with an additional input that marks missing ones.
+    """A multilayer perceptron over standardized columns and missing-value indicators.
 
-    The buffers ``center`` and ``spread`` are mean and standard deviation of the training rows.
-    ``embeddings`` has column, number of categories and width of each embedding. Its last vector
-    stands for a category that is missing or new; in training, some rows forget theirs to learn it.
+    The ``center`` and ``spread`` buffers hold the training mean and standard deviation. Each item
+    in ``embeddings`` is (column, category count, width). An embedding's last vector represents
+    missing or unseen categories, and is trained by randomly masking known ones.
     """
 
     def __init__(
@@ -63,11 +63,11 @@ class Mlp(Network):
         return self._output(self.inputs(rows))
 
     def ahead(self, rows: torch.Tensor) -> torch.Tensor:
-        """The inputs of the first layer, unless embeddings change them or they are too large."""
+        """Precomputes the first layer's inputs, unless they use embeddings or are too large."""
         return rows if self._embedded or rows.numel() > _MOST_AHEAD else self.inputs(rows)
 
     def raw_of(self, ahead: torch.Tensor) -> torch.Tensor:
-        """The same as ``raw``, for rows from ``ahead``."""
+        """Returns the raw output for inputs precomputed by ``ahead``."""
         return self.raw(ahead) if ahead.shape[1] == len(self.center) else self._output(ahead)
 
     def _output(self, inputs: torch.Tensor) -> torch.Tensor:
@@ -75,7 +75,7 @@ class Mlp(Network):
         return outputs.squeeze(1) if outputs.shape[1] == 1 else outputs
 
     def inputs(self, rows: torch.Tensor) -> torch.Tensor:
-        """What the first layer reads."""
+        """Returns the first layer's inputs: scaled values, missing indicators and embeddings."""
         missing = torch.isnan(rows)
         scaled = ((rows - self.center) / self.spread).clamp(-MOST_SPREADS, MOST_SPREADS)
         filled = torch.where(missing, torch.zeros_like(scaled), scaled)
@@ -86,18 +86,18 @@ class Mlp(Network):
         return torch.cat([filled, missing.to(rows.dtype), *vectors], 1)
 
     def _vectors(self, codes: torch.Tensor, table: torch.nn.Embedding) -> torch.Tensor:
-        new = table.num_embeddings - 1
-        known = (codes >= 0) & (codes < new)
+        unknown_code = table.num_embeddings - 1
+        is_known = (codes >= 0) & (codes < unknown_code)
         if self.training:
-            known &= torch.rand_like(codes) >= FORGOTTEN
-        return table(torch.where(known, codes, new).long())
+            is_known &= torch.rand_like(codes) >= FORGOTTEN
+        return table(torch.where(is_known, codes, unknown_code).long())
 
 
 class Tower(Mlp):
-    """One of two towers; its answer is a vector of length 1.
+    """One side of a two-tower network, which outputs a unit vector.
 
-    A tower learns only from what the other one tells apart already. Its embeddings therefore begin
-    with different vectors, and its inputs also reach the last layer directly.
+    A tower only gets a training signal from rows that the other tower already distinguishes. Its
+    embeddings therefore start far apart, and a skip connection links its inputs to its output.
     """
 
     def __init__(self, columns: int, outputs: int, **others: Any) -> None:
@@ -115,8 +115,8 @@ class Tower(Mlp):
 class Towers(Network):
     """Scores pairs by the cosine of the angle between the query's vector and the item's.
 
-    ``items`` are the places of the item's columns. ``query`` and ``item`` are the arguments of each
-    Tower. A positive scale and a bias, both learnt, turn the cosine into log-odds.
+    ``items`` are the item's column indexes. ``query`` and ``item`` are the arguments of each
+    Tower. A positive scale and a bias, both trained, turn the cosine into log-odds.
     """
 
     def __init__(
@@ -129,7 +129,7 @@ class Towers(Network):
     ) -> None:
         super().__init__(is_probability)
         self._items = list(items)
-        self._others = [place for place in range(columns) if place not in self._items]
+        self._others = [index for index in range(columns) if index not in self._items]
         self.query, self.item = Tower(**query), Tower(**item)
         self.log_scale = torch.nn.Parameter(torch.tensor(math.log(_FIRST_SCALE)))
         self.bias = torch.nn.Parameter(torch.tensor(0.0))

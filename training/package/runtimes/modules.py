@@ -22,7 +22,7 @@ GROUP = "tondo.modules"
 
 
 class Int8Network(torch.nn.Module):  # type: ignore[misc]
-    """A network of another class whose large layers have weights of 8 bits."""
+    """Wraps a network and quantizes its large layers to 8-bit weights."""
 
     def __init__(self, columns: int, module: str, arguments: Mapping[str, Any]) -> None:
         super().__init__()
@@ -30,7 +30,7 @@ class Int8Network(torch.nn.Module):  # type: ignore[misc]
         with_int8(self.network)
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
-        """The answers of the network."""
+        """Returns the wrapped network's predictions."""
         return self.network(rows)
 
 
@@ -45,11 +45,11 @@ _BUILT_IN = {
 
 def module_class(name: str) -> type[torch.nn.Module]:
     """The module class of that name. Raises DamagedData if it is neither built in nor installed."""
-    offered = {point.name: point for point in entry_points(group=GROUP)}
+    plugins = {point.name: point for point in entry_points(group=GROUP)}
     if name in _BUILT_IN:
         return _BUILT_IN[name]
-    if name in offered:
-        module: type[torch.nn.Module] = offered[name].load()
+    if name in plugins:
+        module: type[torch.nn.Module] = plugins[name].load()
         return module
-    hint = did_you_mean(name, [*_BUILT_IN, *offered], "modules")
+    hint = did_you_mean(name, [*_BUILT_IN, *plugins], "modules")
     raise DamagedData(f"its module class {name!r} is not installed", hint)

@@ -1,4 +1,4 @@
-"""The base of the networks that are built in: it turns what their layers say into answers."""
+"""The base class for built-in networks, which converts raw outputs to predictions."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ import torch
 
 
 class Network(torch.nn.Module):  # type: ignore[misc]
-    """A network whose ``raw`` output becomes probabilities, or numbers in the labels' own unit.
+    """A network whose ``raw`` output is converted to probabilities or to the label's unit.
 
-    With one output, an answer is one number. The buffer ``target`` has mean and standard deviation
-    of numeric labels.
+    A single output gives one number per row. The ``target`` buffer holds the mean and standard
+    deviation of numeric labels.
     """
 
     def __init__(self, is_probability: bool = True, outputs: int = 1) -> None:
         super().__init__()
         self.is_probability = is_probability
         target = torch.tensor([0.0, 1.0])
-        several = target[:, None].repeat(1, outputs)
-        self.register_buffer("target", target if outputs == 1 else several)
+        per_output = target[:, None].repeat(1, outputs)
+        self.register_buffer("target", target if outputs == 1 else per_output)
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
-        """The answer for each row, of shape (rows,) or (rows, outputs)."""
+        """Returns predictions of shape (rows,) or (rows, outputs)."""
         raw = self.raw(rows)
         if not self.is_probability:
             return raw * self.target[1] + self.target[0]
@@ -31,9 +31,9 @@ class Network(torch.nn.Module):  # type: ignore[misc]
         raise NotImplementedError
 
     def ahead(self, rows: torch.Tensor) -> torch.Tensor:
-        """What ``raw_of`` reads: the rows, or what training never changes of their way through."""
+        """Precomputes the part of the forward pass that training never changes; see ``raw_of``."""
         return rows
 
     def raw_of(self, ahead: torch.Tensor) -> torch.Tensor:
-        """The same as ``raw``, for rows from ``ahead``."""
+        """Returns the raw output for inputs precomputed by ``ahead``."""
         return self.raw(ahead)

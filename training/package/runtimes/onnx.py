@@ -15,7 +15,7 @@ _FATAL_ONLY = 4
 
 
 class OnnxRuntime(Runtime):
-    """Scores on a single thread."""
+    """Runs an ONNX model on a single thread."""
 
     def __init__(self, path: Path, answer: Answer = PROBABILITY) -> None:
         options = onnxruntime.SessionOptions()
@@ -34,5 +34,5 @@ class OnnxRuntime(Runtime):
     def predict(self, matrix: Matrix) -> Floats:
         scores = self._session.run(self._outputs, {self._input: matrix})[0]
         if self._is_single and scores.ndim > 1:
-            scores = scores[:, -1]  # of two classes, the second is the one that is predicted
+            scores = scores[:, -1]  # the second of two classes is the positive class
         return np.asarray(scores, dtype=np.float64)

@@ -1,4 +1,4 @@
-"""The interface of runtimes."""
+"""The interface that all model runtimes implement."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ class Runtime(Protocol):
     """A loaded model. Thread-safe; it computes in the calling thread, unless it ``is_apart``."""
 
     is_apart: bool = False
-    """Whether it has a process of its own, for whose answer the calling thread waits."""
+    """Whether the model runs in a separate process while the calling thread waits."""
 
     def predict(self, matrix: Matrix) -> Floats:
         """The scores of rows, in the shape of the model's ``Answer``: (rows,) or (rows, parts)."""
         ...
 
     def check(self, matrix: Matrix) -> float:
-        """Scores rows; returns the seconds that this took, without waiting for other requests."""
+        """Scores rows and returns the elapsed seconds, excluding time spent in a queue."""
         started = perf_counter()
         self.predict(matrix)
         return perf_counter() - started
 
     def own_bytes(self) -> int:
-        """The memory of its own process, if it has one."""
+        """Returns the memory used by the model's dedicated process, or 0 if it has none."""
         return 0
 
     def trouble(self) -> str:
-        """Why its owner should look at it, although it answers; "" if there is nothing."""
+        """Describes a non-fatal problem with the model, or returns "" if it is healthy."""
         return ""
 
     def close(self) -> None:
@@ -39,7 +39,7 @@ class Runtime(Protocol):
 
 
 class OrderedRuntime(Runtime):
-    """Another runtime with its quantiles in the order of their levels, so that none cross."""
+    """Wraps a runtime and sorts its predicted quantiles so that they do not cross."""
 
     def __init__(self, runtime: Runtime, answer: Answer) -> None:
         self.unordered = runtime

@@ -17,7 +17,7 @@ from tondo.training.package.structure.tensors import read_architecture
 
 
 class TorchRuntime(Runtime):
-    """Scores on a GPU if this process has one.
+    """Runs a PyTorch model, on a GPU if one is available.
 
     It computes in float64 and rounds the scores to float32. Otherwise their last bits would depend
     on the number of rows.
@@ -35,7 +35,7 @@ class TorchRuntime(Runtime):
         return np.asarray(scores.numpy(), dtype=np.float64)
 
     def vectors(self, matrix: Matrix) -> tuple[Floats, Floats]:
-        """The vectors of the query and the item of each row; only two towers have them."""
+        """Returns each row's query and item vectors. Only two-tower models support this."""
         with torch.inference_mode():
             rows = torch.from_numpy(matrix.astype(np.float64)).to(self._device)
             query, item = self._module.vectors(rows)
@@ -43,7 +43,7 @@ class TorchRuntime(Runtime):
 
 
 def load_module(path: Path) -> torch.nn.Module:
-    """Loads the module of a file with its tensors.
+    """Loads a module and its weights from a safetensors file.
 
     The module is created without memory and then takes over the tensors of the file, so that its
     arguments cannot allocate more than the file has. Raises DamagedData if they do not fit.

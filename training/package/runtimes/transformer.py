@@ -1,4 +1,4 @@
-"""A transformer that reads the tokens of a text, as BERT and its relatives do."""
+"""A BERT-style transformer encoder for tokenized text."""
 
 from __future__ import annotations
 
@@ -7,15 +7,14 @@ import torch
 from tondo.training.package.runtimes.network import Network
 
 _TOGETHER = 32
-"""Texts computed at once, which bounds the memory. Those of similar length share their padding."""
+"""The number of texts per batch, which bounds memory. Sorting by length minimizes padding."""
 _DROPOUT = 0.1
 
 
 class TextNetwork(Network):
-    """Encodes texts, and answers from the mean of their tokens' vectors.
+    """Encodes text and predicts from the mean of its token vectors.
 
-    Rows have the numbers of tokens, and NaN where a text has none. ``layers`` is the number of all
-    layers, of which training changes the last ``tuned``.
+    Rows hold token IDs padded with NaN. Training updates only the last ``tuned`` of the ``layers``.
     """
 
     def __init__(
@@ -48,45 +47,45 @@ class TextNetwork(Network):
         self.answer = torch.nn.Linear(width, outputs)
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
-        """The output of the last layer for tokens, or for what ``read`` made of them."""
+        """Returns the last layer's output for token IDs, or for vectors from ``read``."""
         order = torch.argsort(_known(rows).sum(1), stable=True)
         parts = [self._raw(part) for part in rows[order].split(_TOGETHER)]
         return torch.cat(parts)[torch.argsort(order)]
 
     def read(self, tokens: torch.Tensor) -> torch.Tensor:
-        """The vectors that the lower layers make of tokens, NaN where a text has none.
+        """Encodes tokens with the frozen lower layers, using NaN for padding.
 
-        Their shape is (texts, tokens of the longest text, width).
+        The result has shape (texts, longest sequence, width).
         """
         empty = torch.isnan(tokens).all(1)
         first = torch.where(empty, 0.0, tokens[:, 0])  # a missing text is one padding token
         tokens = _trimmed(torch.cat([first[:, None], tokens[:, 1:]], 1))
-        known = _known(tokens)
-        words = torch.where(known, tokens, 0.0).clamp(0, self.words.num_embeddings - 1).long()
-        places = (known.cumsum(1) - 1).clamp(min=0)
-        vectors = self.norm(self.words(words) + self.places(places))
+        mask = _known(tokens)
+        words = torch.where(mask, tokens, 0.0).clamp(0, self.words.num_embeddings - 1).long()
+        positions = (mask.cumsum(1) - 1).clamp(min=0)
+        vectors = self.norm(self.words(words) + self.places(positions))
         for layer in self.lower:
-            vectors = layer(vectors, src_key_padding_mask=~known)
-        return torch.where(known[..., None], vectors, torch.nan)
+            vectors = layer(vectors, src_key_padding_mask=~mask)
+        return torch.where(mask[..., None], vectors, torch.nan)
 
     def _raw(self, rows: torch.Tensor) -> torch.Tensor:
         vectors = _trimmed(rows if rows.dim() > 2 else self.read(rows))
-        known = _known(vectors)
-        vectors = torch.where(known[..., None], vectors, 0.0)
+        mask = _known(vectors)
+        vectors = torch.where(mask[..., None], vectors, 0.0)
         for layer in self.upper:
-            vectors = layer(vectors, src_key_padding_mask=~known)
-        mean = torch.where(known[..., None], vectors, 0.0).sum(1) / known.sum(1, keepdim=True)
+            vectors = layer(vectors, src_key_padding_mask=~mask)
+        mean = torch.where(mask[..., None], vectors, 0.0).sum(1) / mask.sum(1, keepdim=True)
         outputs = self.answer(mean)
         return outputs.squeeze(1) if outputs.shape[1] == 1 else outputs
 
 
 def _known(rows: torch.Tensor) -> torch.Tensor:
-    """Where texts have tokens, for tokens as well as for vectors."""
+    """Returns a mask of the non-padding positions in token IDs or vectors."""
     return ~torch.isnan(rows if rows.dim() == 2 else rows[..., 0])
 
 
 def _trimmed(rows: torch.Tensor) -> torch.Tensor:
-    """Without the places at which no text has a token, except the first."""
+    """Removes positions that are padding in every row, except the first position."""
     needed = _known(rows).any(0)
     needed[0] = True
     return rows[:, needed]

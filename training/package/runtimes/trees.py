@@ -1,8 +1,8 @@
 """Scores trees stored as arrays, with a tenth of the memory that a library would take.
 
 Loading a model parses and builds nothing. The compiled module traverses one tree after the other.
-Without it, NumPy traverses all trees together, one level at a time, so that a row takes some dozens
-of calls however many trees there are.
+Without it, NumPy traverses all trees together, one level at a time, so that a row takes a few dozen
+calls however many trees there are.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from tondo.training.package.arrays import Floats, Floats32, Ints
 from tondo.training.package.runtimes.port import Runtime
 
 TRANSFORMS = ("none", "logistic", "softmax", "exp")
-"""What turns the sum of the trees into a score; files have the place in this list."""
+"""The transforms from the trees' sum to a score. Files store an index into this tuple."""
 CHOICES = "choices_"
-"""The arrays for columns of categories begin with this, and end with the column's number."""
+"""The name prefix of categorical lookup tables, followed by the column index."""
 _INF, _ONE = np.float32(np.inf), np.float32(1)
 _AT_ONCE = 1 << 16
-"""The most trees × rows to traverse together, so that the data stays in the CPU cache."""
+"""The maximum trees × rows per batch, so that the data stays in the CPU cache."""
 
 
 def open_trees(path: Path) -> Runtime:
@@ -33,7 +33,7 @@ def open_trees(path: Path) -> Runtime:
 
 
 class CompiledTrees(Runtime):
-    """Does the same as TreesRuntime in the compiled module, with the same results."""
+    """A native implementation of TreesRuntime with identical results."""
 
     def __init__(self, path: Path) -> None:
         arrays = load(path.read_bytes())
@@ -111,7 +111,7 @@ class TreesRuntime(Runtime):
 
 
 def _choices_of(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.uint8]]]:
-    """The columns of categories, with the value of each node for each code."""
+    """Returns each categorical column's index and its table of split results by code."""
     names = (name for name in arrays if name.startswith(CHOICES))
     return sorted((int(name.removeprefix(CHOICES)), arrays[name]) for name in names)
 
@@ -144,12 +144,12 @@ def _transformed(total: Floats32, name: str) -> Floats32:
     if name == "logistic":
         return _logistic(total)
     if name == "softmax":
-        grown = np.exp(total - total.max(axis=-1, keepdims=True))
-        return np.asarray(grown / grown.sum(axis=-1, keepdims=True), dtype=np.float32)
+        exps = np.exp(total - total.max(axis=-1, keepdims=True))
+        return np.asarray(exps / exps.sum(axis=-1, keepdims=True), dtype=np.float32)
     return np.exp(total) if name == "exp" else total
 
 
 def _logistic(total: Floats32) -> Floats32:
     """The logistic function with the rounding of ONNX Runtime."""
-    chance = _ONE / (_ONE + np.exp((-abs(total)).astype(np.float64)).astype(np.float32))
-    return abs((total < 0) - chance)
+    probability = _ONE / (_ONE + np.exp((-abs(total)).astype(np.float64)).astype(np.float32))
+    return abs((total < 0) - probability)

@@ -18,7 +18,7 @@ from tondo.training.package.xgboost_files import select_classes, trees_of
 
 
 class XGBoostRuntime(Runtime):
-    """Scores on a single thread.
+    """Runs an XGBoost model on a single thread.
 
     Verify the digest first, because XGBoost's parser can crash on a damaged file.
     """
@@ -35,12 +35,12 @@ class XGBoostRuntime(Runtime):
 def rewrite(
     source: Path, target: Path, classes: Sequence[int] = (), rounds: int | None = None
 ) -> None:
-    """Converts any model file of XGBoost to UBJSON, without the names of features and categories.
+    """Converts an XGBoost model file to UBJSON without feature or category names.
 
-    It returns the ``classes`` in their order, by default all or the positive one.
-    A model that returns the most probable class returns the probabilities of all classes instead.
-    It keeps the first ``rounds``, or all for 0. By default, it keeps those up to the best one if
-    training stopped early, because XGBoost's own estimators predict with those.
+    The new model returns ``classes`` in the given order; by default, all classes or the positive
+    class. ``multi:softmax`` becomes ``multi:softprob``. The first ``rounds`` are retained, or all
+    if it is 0. By default, an early-stopped model is truncated at its best round, as XGBoost's
+    estimators do.
     """
     booster = xgboost.Booster(model_file=source)
     booster.feature_names = booster.feature_types = None
@@ -56,7 +56,7 @@ def rewrite(
     learner = read_ubjson(bytes(booster.save_raw("ubj")))["learner"]
     is_reordered = list(classes) not in ([], [1], [*range(max(len(classes), 2))])
     if is_reordered or len(trees_of(learner).get("cats", {}).get("enc", ())):
-        data = json.loads(booster.save_raw("json"))  # which may have NaN, unlike orjson's
+        data = json.loads(booster.save_raw("json"))  # may contain NaN, which orjson rejects
         trees_of(data["learner"])["cats"] = {"enc": [], "feature_segments": [], "sorted_idx": []}
         if is_reordered:
             select_classes(data["learner"], classes)
@@ -65,12 +65,12 @@ def rewrite(
 
 
 def transform_of(path: Path) -> str:
-    """What turns the sum of a model's trees into its score."""
+    """Returns the name of the transform that converts the trees' sum to a score."""
     return TRANSFORM_OF.get(read_ubjson(path.read_bytes())["learner"]["objective"]["name"], "none")
 
 
 def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
-    """The SHAP values of each input for each part of the answer, and last the base.
+    """Returns each input's SHAP value for each output, followed by the base value.
 
     They have shape (rows, parts, inputs + 1) and add up to the score before its transformation.
     None if XGBoost cannot compute them, as for trees with several numbers in a leaf.
@@ -86,7 +86,7 @@ def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> F
 
 
 def gains_of(path: Path, inputs: int) -> Floats:
-    """What all splits by each input have gained; a linear model has none."""
+    """Returns each input's total split gain, or zeros for a linear model."""
     booster = xgboost.Booster({"nthread": 1}, model_file=path)
     gains = np.zeros(inputs)
     if orjson.loads(booster.save_config())["learner"]["gradient_booster"]["name"] == "gblinear":

@@ -30,13 +30,14 @@ TRANSFORM_OF = {
         "none",
     ),
 }
-"""How each objective turns the sum of its trees into a score."""
+"""The transform that converts the trees' sum to a score, by objective."""
 
 
 def forest_of(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
-    """The trees of a checked model, whose columns have so many categories each (0: numbers).
+    """Converts a validated model to a Forest.
 
-    Raises DamagedData if it is no plain ensemble of trees.
+    ``categories`` holds each column's category count, 0 for numbers. Raises DamagedData if the
+    model is not a plain tree ensemble.
     """
     learner = model["learner"]
     booster, objective = learner["gradient_booster"], learner["objective"]["name"]
@@ -69,7 +70,7 @@ def _joined(trees: Sequence[Mapping[str, Any]], name: str, dtype: type) -> npt.N
 
 
 def _base(parameters: Mapping[str, str], transform: str) -> Floats32:
-    """The constant of each part, which XGBoost stores as a score but adds before the transform."""
+    """Returns each output's intercept by inverting the transform on XGBoost's base score."""
     score = orjson.loads(parameters["base_score"])
     base = np.asarray(score if isinstance(score, list) else [score], dtype=np.float64)
     parts = max(int(parameters["num_class"]), int(parameters.get("num_target", 1)), 1)
@@ -83,17 +84,17 @@ def _base(parameters: Mapping[str, str], transform: str) -> Floats32:
 def _choices(
     trees: Sequence[Mapping[str, Any]], starts: Ints, sizes: Sequence[int]
 ) -> dict[int, Bools]:
-    """For each node that decides by category, which codes go right; XGBoost lists those."""
+    """Returns the codes that go right at each categorical split."""
     choices = {}
     for tree, start in zip(trees, starts.tolist(), strict=True):
         lists = (tree[f"categories_{part}"] for part in ("nodes", "segments", "sizes"))
-        for node, first, count in zip(*(map(int, part) for part in lists), strict=True):
+        for node, offset, count in zip(*(map(int, part) for part in lists), strict=True):
             size = sizes[int(tree["split_indices"][node])]
-            chosen = np.asarray(tree["categories"][first : first + count], dtype=np.int64)
-            if chosen.max(initial=0) >= size:
+            codes = np.asarray(tree["categories"][offset : offset + count], dtype=np.int64)
+            if codes.max(initial=0) >= size:
                 raise DamagedData("it has categories that its columns do not have")
             goes_right = np.zeros(size + 1, dtype=np.bool_)
-            goes_right[chosen] = True
+            goes_right[codes] = True
             goes_right[-1] = not tree["default_left"][node]
             choices[start + node] = goes_right
     return choices

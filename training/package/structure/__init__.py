@@ -14,10 +14,10 @@ from tondo.training.package.structure.ubjson import read_ubjson
 
 
 def check_structure(kind: str, path: Path, columns: int) -> None:
-    """Checks the model file of a runtime, for a matrix with so many columns.
+    """Validates a runtime's model file for a matrix with ``columns`` inputs.
 
-    Raises DamagedData with the reason if the file has a cycle, an index out of range, or a size
-    beyond its own. The library can still reject a file that passes.
+    Raises DamagedData if the file has a cycle, an out-of-range index, or a declared size larger
+    than the file. The library may still reject a file that passes.
     """
     try:
         if kind == "onnx":
@@ -48,7 +48,7 @@ def check_structure(kind: str, path: Path, columns: int) -> None:
 
 
 def read_booster(path: Path) -> Any:
-    """The data of an XGBoost model file, without any check of its structure."""
+    """Parses an XGBoost model file without validating its structure."""
     content = path.read_bytes()
     return orjson.loads(content) if path.suffix.lower() == ".json" else read_ubjson(content)
 

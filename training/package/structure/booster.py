@@ -42,13 +42,13 @@ def check_booster(model: Mapping[str, Any], columns: int) -> None:
 
 
 def _checked_parts(learner: Mapping[str, Any], columns: int) -> int:
-    """The number of scores per row."""
+    """Validates the learner parameters and returns the number of scores per row."""
     _equal("num_feature", int(learner["num_feature"]), columns)
     if not _SCORES.fullmatch(learner["base_score"]):
         raise DamagedData("its base_score is not a number")
     parts = max(int(learner["num_class"]), int(learner.get("num_target", 1)), 1)
     if learner["base_score"].count(",") + 1 not in (1, parts):
-        raise DamagedData(f"its base_score is not for {parts} scores")
+        raise DamagedData(f"its base_score does not match its {parts} outputs")
     return parts
 
 
@@ -87,15 +87,15 @@ def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
     if (parents[roots] != _ROOT).any() or any(
         (parents[children[inner]] + offset[inner] != inner).any() for children in (left, right)
     ):
-        raise DamagedData("a node of its trees has a wrong parent")
+        raise DamagedData("a tree node has the wrong parent")
 
 
-def _placed(children: Ints, first: Ints, end: Ints) -> Ints:
+def _placed(children: Ints, start: Ints, end: Ints) -> Ints:
     """Converts indexes of children in their own tree to indexes among the nodes of all trees."""
-    placed = np.where(children == LEAF, LEAF, children + first)
-    if ((placed != LEAF) & ((placed < first) | (placed >= end))).any():
-        raise DamagedData("a node of its trees has a child that does not exist")
-    return placed
+    indexes = np.where(children == LEAF, LEAF, children + start)
+    if ((indexes != LEAF) & ((indexes < start) | (indexes >= end))).any():
+        raise DamagedData("a tree node has a child that does not exist")
+    return indexes
 
 
 def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
@@ -110,21 +110,21 @@ def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
         )
     for name in _BY_NODE:
         _equal(name, len(tree[name]), nodes)
-    # There is a list of categories for each node that decides by them.
-    node, first, size = (
+    # There is a list of categories for each categorical split.
+    node, start, size = (
         _ints(tree, f"categories_{part}") for part in ("nodes", "segments", "sizes")
     )
     categories = _ints(tree, "categories")
-    if not len(node) == len(first) == len(size):
-        raise DamagedData("its lists of categories differ in length")
+    if not len(node) == len(start) == len(size):
+        raise DamagedData("its category lists differ in length")
     if not np.array_equal(np.flatnonzero(_ints(tree, "split_type")), np.sort(node)):
-        raise DamagedData("its lists of categories do not match its nodes")
+        raise DamagedData("its category lists do not match its nodes")
     if node.size and not (
-        first.min() >= 0 <= size.min() and (first + size).max() <= len(categories)
+        start.min() >= 0 <= size.min() and (start + size).max() <= len(categories)
     ):
-        raise DamagedData("a list of its categories is not complete")
+        raise DamagedData("a category list is truncated")
     if categories.size and not 0 <= categories.min() <= categories.max() < _LARGEST_CATEGORY:
-        raise DamagedData("a category of its trees is out of range")
+        raise DamagedData("a category code is out of range")
 
 
 def _ints(data: Mapping[str, Any], name: str) -> Ints:

@@ -18,9 +18,9 @@ def count_reached(left: Ints, right: Ints, roots: Ints) -> int:
     """
     for children in (left, right):
         if children.size and not (children.min() >= LEAF and children.max() < len(children)):
-            raise DamagedData("a node of its trees has a child that does not exist")
+            raise DamagedData("a tree node has a child that does not exist")
     if ((left == LEAF) != (right == LEAF)).any():
-        raise DamagedData("a node of its trees has only one child")
+        raise DamagedData("a tree node has only one child")
     seen = np.zeros(len(left), dtype=bool)
     level = roots
     while level.size:
@@ -34,7 +34,7 @@ def count_reached(left: Ints, right: Ints, roots: Ints) -> int:
 
 def check_splits(left: Ints, column: Ints, columns: int) -> None:
     """Raises DamagedData if an inner node reads a column that the matrix does not have."""
-    read = column[left != LEAF]
-    if read.size and not (read.min() >= 0 and read.max() < columns):
-        beyond = int(read.max() if read.max() >= columns else read.min())
-        raise DamagedData(f"a tree reads column {beyond} of {columns}")
+    indexes = column[left != LEAF]
+    if indexes.size and not (indexes.min() >= 0 and indexes.max() < columns):
+        invalid = int(indexes.max() if indexes.max() >= columns else indexes.min())
+        raise DamagedData(f"a tree reads column {invalid} of {columns}")

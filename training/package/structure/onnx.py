@@ -39,7 +39,7 @@ _OPERATORS = {
 }
 """The allowed operators by domain. The first two names mean the same domain."""
 _LARGEST = 1 << 31
-"""Trees and the nodes in them have smaller numbers."""
+"""The exclusive upper bound for tree and node IDs."""
 
 
 def check_onnx(content: bytes, columns: int) -> None:
@@ -60,15 +60,15 @@ def check_onnx(content: bytes, columns: int) -> None:
 
 
 def _widths(model: Any, columns: int) -> dict[str, int]:
-    """How many numbers each value has for a row, as far as that follows from the operators."""
+    """Returns the column count of each tensor whose shape can be inferred."""
     bare = onnx.ModelProto()
     bare.CopyFrom(model)
-    del bare.graph.value_info[:]  # what the file itself says
+    del bare.graph.value_info[:]  # do not trust the shapes that the file declares
     bare.graph.input[0].type.tensor_type.shape.dim[1].dim_value = columns
     try:
         inferred = onnx.shape_inference.infer_shapes(bare, data_prop=True)
     except (onnx.shape_inference.InferenceError, RuntimeError) as error:
-        raise DamagedData(f"its operators do not fit together: {reason(error)}") from error
+        raise DamagedData(f"shape inference failed: {reason(error)}") from error
     values = (*inferred.graph.input, *inferred.graph.value_info)
     shapes = ((info.name, info.type.tensor_type.shape.dim) for info in values)
     return {
@@ -77,8 +77,8 @@ def _widths(model: Any, columns: int) -> dict[str, int]:
 
 
 def _check_input(graph: Any, columns: int) -> None:
-    known = {tensor.name for tensor in graph.initializer}
-    inputs = [entry for entry in graph.input if entry.name not in known]
+    constants = {tensor.name for tensor in graph.initializer}
+    inputs = [entry for entry in graph.input if entry.name not in constants]
     if len(inputs) != 1:
         raise DamagedData(f"it has {len(inputs)} inputs instead of one matrix")
     tensor_type = inputs[0].type.tensor_type
@@ -110,11 +110,11 @@ def _check_tensor(tensor: Any) -> None:
         )
     size = math.prod(tensor.dims)
     try:
-        is_whole = 0 <= size <= tensor.ByteSize() * 8
-        is_whole = is_whole and onnx.numpy_helper.to_array(tensor).size == size
+        is_valid = 0 <= size <= tensor.ByteSize() * 8
+        is_valid = is_valid and onnx.numpy_helper.to_array(tensor).size == size
     except (ValueError, TypeError, KeyError):
-        is_whole = False
-    if not is_whole:
+        is_valid = False
+    if not is_valid:
         raise DamagedData(
             f"tensor {tensor.name!r} does not have the {size} values that it declares"
         )
@@ -154,11 +154,11 @@ def _check_ensemble(values: Mapping[str, Any], columns: int) -> None:
     check_splits(left, column, columns)
 
 
-def _places(keys: Ints, searched: Ints) -> Ints:
-    """The index of each key that is searched; beyond the end if it does not exist."""
+def _places(keys: Ints, targets: Ints) -> Ints:
+    """Returns each target's index in ``keys``, or ``len(keys)`` if it is not found."""
     order = np.argsort(keys)
-    nearest = np.minimum(np.searchsorted(keys, searched, sorter=order), len(keys) - 1)
-    return np.where(keys[order[nearest]] == searched, order[nearest], len(keys))
+    nearest = np.minimum(np.searchsorted(keys, targets, sorter=order), len(keys) - 1)
+    return np.where(keys[order[nearest]] == targets, order[nearest], len(keys))
 
 
 def _whole_numbers(values: Mapping[str, Any], name: str) -> Ints:

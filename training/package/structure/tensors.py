@@ -1,4 +1,4 @@
-"""Reads from the metadata of a safetensors file which module its tensors belong to.
+"""Reads the module class and arguments from a safetensors file's metadata.
 
 The safetensors library itself checks all offsets and sizes.
 """
@@ -25,16 +25,16 @@ class Architecture:
     arguments: Mapping[str, Any]
 
     def metadata(self) -> dict[str, str]:
-        """The metadata of the file. It is one entry, because the order of several is not fixed."""
+        """Returns the file metadata as one entry, since entry order is not deterministic."""
         data = {"class": self.module, "arguments": dict(self.arguments)}
         return {"module": orjson.dumps(data).decode()}
 
 
 def check_tensors(path: Path, columns: int) -> None:
-    """Raises DamagedData if a file is damaged or made for another number of columns."""
-    made_for = read_architecture(path).arguments.get("columns")
-    if made_for != columns:
-        raise DamagedData(f"its module is made for {made_for} columns, not for {columns}")
+    """Raises DamagedData if a file is corrupt or expects a different number of columns."""
+    width = read_architecture(path).arguments.get("columns")
+    if width != columns:
+        raise DamagedData(f"its module expects {width} columns, not {columns}")
 
 
 def read_architecture(path: Path) -> Architecture:
@@ -56,8 +56,8 @@ def read_architecture(path: Path) -> Architecture:
 
 
 def inner_module(path: Path, name: str, architecture: Architecture) -> bytes:
-    """A file of its own for a module that is a part of the module of a file."""
-    begin = f"{name}."
+    """Extracts a submodule as a standalone safetensors file."""
+    prefix = f"{name}."
     tensors = load_file(path).items()
-    inner = {key.removeprefix(begin): value for key, value in tensors if key.startswith(begin)}
+    inner = {key.removeprefix(prefix): value for key, value in tensors if key.startswith(prefix)}
     return save(inner, architecture.metadata())

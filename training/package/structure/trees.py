@@ -19,7 +19,7 @@ _BY_NODE = ("column", "left", "split", "score")
 
 
 def check_trees(path: Path, columns: int) -> None:
-    """Raises DamagedData unless the arrays are valid trees over so many columns."""
+    """Raises DamagedData unless the arrays are valid trees over ``columns`` inputs."""
     try:
         arrays = load(path.read_bytes())
     except SafetensorError as error:
@@ -44,18 +44,18 @@ def check_trees(path: Path, columns: int) -> None:
         raise DamagedData("its trees do not have the declared depth")
     check_splits(first, column, values)
     if (column[~is_leaf] == 2 * columns).any():
-        raise DamagedData("a node of its trees reads the value that is kept for leaves")
+        raise DamagedData("a tree node reads the value reserved for leaves")
     if (column[is_leaf] != 2 * columns).any() or (split[is_leaf] != np.inf).any():
-        raise DamagedData("a leaf of its trees has a split")
+        raise DamagedData("a tree leaf has a split")
 
 
 def _checked_values(arrays: dict[str, npt.NDArray[Any]], columns: int) -> int:
-    """The number of values that a node can read."""
+    """Validates the category tables and returns the number of values that nodes can read."""
     width = 2 * columns + 1
     for name, table in arrays.items():
         if name.startswith(CHOICES):
             if not 0 <= int(name.removeprefix(CHOICES)) < columns or table.ndim != 2:
-                raise DamagedData("a table of its categories does not match its columns")
+                raise DamagedData("a category table does not match its columns")
             width += table.shape[1]
     return width
 

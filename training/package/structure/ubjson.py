@@ -30,11 +30,11 @@ def read_ubjson(content: bytes) -> Any:
 class _Reader:
     def __init__(self, content: bytes) -> None:
         self._content = content
-        self._at = 0
+        self._offset = 0
 
     @property
     def left(self) -> int:
-        return len(self._content) - self._at
+        return len(self._content) - self._offset
 
     def marker(self) -> bytes:
         return self._take(1)
@@ -52,13 +52,13 @@ class _Reader:
             return self._object(depth)
         if marker == b"[":
             return self._array(depth)
-        raise DamagedData(f"byte {self._at - 1} ({marker!r}) does not begin a value")
+        raise DamagedData(f"byte {self._offset - 1} ({marker!r}) does not begin a value")
 
     def _take(self, size: int) -> bytes:
         if not 0 <= size <= self.left:
             raise DamagedData(f"it is truncated: {size} bytes needed, {self.left} left")
-        self._at += size
-        return self._content[self._at - size : self._at]
+        self._offset += size
+        return self._content[self._offset - size : self._offset]
 
     def _number(self, marker: bytes) -> Any:
         code = f">{_NUMBERS[marker]}"
@@ -67,7 +67,7 @@ class _Reader:
     def _size(self) -> int:
         marker = self.marker()
         if marker not in _NUMBERS or marker in b"dD":
-            raise DamagedData(f"{marker!r} is not a type of size")
+            raise DamagedData(f"{marker!r} is not a valid size type")
         return int(self._number(marker))
 
     def _text(self) -> str:
@@ -75,12 +75,12 @@ class _Reader:
 
     def _object(self, depth: int) -> dict[str, Any]:
         values: dict[str, Any] = {}
-        while self._content[self._at : self._at + 1] != b"}":
+        while self._content[self._offset : self._offset + 1] != b"}":
             name = self._text()
             if name in values:
                 raise DamagedData(f"it has {name!r} twice")
             values[name] = self.value(self.marker(), depth + 1)
-        self._at += 1
+        self._offset += 1
         return values
 
     def _array(self, depth: int) -> Any:
