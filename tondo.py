@@ -1,7 +1,7 @@
 """Tondo: define a feature once, train on it as it was, serve it as it is.
 
-``tondo.open()`` opens an installation, ``tondo.connect()`` one elsewhere. ``tondo.features`` has
-the classes for feature definitions, ``tondo.training`` those for models.
+``tondo.open()`` opens a local installation, and ``tondo.connect()`` connects to a remote one.
+Define features with ``tondo.features`` and models with ``tondo.training``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How all actors run: detached, in one namespace, and restarted without limit."""
+"""Options shared by named actors: detached lifetime, one namespace and unlimited restarts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ NAMESPACE = "tondo"
 
 
 def detached(actor: type, name: str, **options: Any) -> Any:
-    """The class as an actor. Its ``remote`` starts it, or returns the running one."""
+    """Wraps a class as a named actor; ``remote()`` starts it or returns the running one."""
     return ray.remote(actor).options(
         name=name,
         namespace=NAMESPACE,
@@ -24,7 +24,10 @@ def detached(actor: type, name: str, **options: Any) -> Any:
 
 
 def on_node(node: str = "", *, soft: bool = False) -> NodeAffinitySchedulingStrategy:
-    """The node with this id, by default that of this process. ``soft``: unless it is gone."""
+    """Returns a strategy that pins an actor to a node (default: the current node).
+
+    With ``soft``, Ray may choose another node if that node is gone.
+    """
     return NodeAffinitySchedulingStrategy(
         node or ray.get_runtime_context().get_node_id(), soft=soft
     )

@@ -1,4 +1,4 @@
-"""The control plane: desired state, the loop that makes it true, and the command line."""
+"""The control plane: desired state, the reconciliation loop and the command line."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ __all__ = ["AppError", "SettingsError", "Usage"]
 
 
 def __getattr__(name: str) -> Any:
-    """Loads the errors when they are first asked for: `import tondo` runs this file."""
+    """Imports the errors lazily, because `import tondo` runs this file."""
     if name in __all__:
         from tondo.app import errors
 

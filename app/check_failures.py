@@ -10,10 +10,10 @@ from tondo.app.row_values import without_row_values
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """A check has no result for a resource, or for any if that is empty.
+    """An inconclusive check for one resource, or for all if ``resource`` is empty.
 
-    Its alerts neither begin nor end. ``why`` says what went wrong, and is empty if the check only
-    waits, as during a grace period.
+    The check's alerts neither fire nor resolve. ``why`` describes the failure, and is empty if the
+    check is only waiting, such as during a grace period.
     """
 
     resource: str = ""
@@ -21,6 +21,6 @@ class Unknown:
 
 
 def failure_of(error: Exception, resource: str = "") -> Unknown:
-    """The finding of a check that raised an error."""
+    """Converts a check's exception to an inconclusive result, with row values redacted."""
     why = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
     return Unknown(resource, without_row_values(why).partition("\n")[0] or type(error).__name__)

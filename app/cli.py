@@ -155,7 +155,7 @@ def main() -> None:
 
 @cache
 def _tree() -> Any:
-    """The commands; a process that runs several builds them once."""
+    """Builds the command tree, once per process."""
     return typer.main.get_command(app)
 
 
@@ -168,10 +168,10 @@ def run(arguments: Sequence[str]) -> int:
         with new_session(_name_of(command)):
             for warning in repeated_option_warnings(_tree(), command):
                 note(f"Warning: {warning}")
-            answer = _tree()(args=command, prog_name="tondo", standalone_mode=False)
-        if answer == INTERRUPTED:
+            result = _tree()(args=command, prog_name="tondo", standalone_mode=False)
+        if result == INTERRUPTED:
             raise KeyboardInterrupt  # which typer had turned into an exit code
-        return answer if isinstance(answer, int) else DONE
+        return result if isinstance(result, int) else DONE
     except Exception as error:
         if debug:
             traceback.print_exc()
@@ -183,7 +183,7 @@ def run(arguments: Sequence[str]) -> int:
 
 
 def _name_of(arguments: Sequence[str]) -> str:
-    """The command that the arguments name, such as ``tondo keys create``."""
+    """Returns the command name in the arguments, such as ``tondo keys create``."""
     words, group = ["tondo"], _tree()
     for word in arguments:
         if (group := getattr(group, "commands", {}).get(word)) is None:
@@ -197,18 +197,18 @@ def _report(error: Exception) -> int:
     if isinstance(error, typer.TyperException):
         return _report_misuse(error)
     if isinstance(error, BrokenPipeError):
-        # The reader closed the pipe, as `head` does; that is no failure.
+        # The reader closed the pipe, as `head` does; that is not an error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return DONE
     if isinstance(error, typer.Abort):
         _print_error("aborted: nothing was changed", "Answer y, or pass --yes.")
-    elif not isinstance(known := wrapped(error), Unexpected):
-        _print_error(known.what, known.hint)
-    elif known is not error and is_from_user_code(error):
+    elif not isinstance(tondo_error := wrapped(error), Unexpected):
+        _print_error(tondo_error.what, tondo_error.hint)
+    elif tondo_error is not error and is_from_user_code(error):
         traceback.print_exception(error)
         _print_error(summary_of(error), "Fix the error in your code: see the traceback above.")
     else:
-        _print_error(known.what, "Run the command again with --debug to see the traceback.")
+        _print_error(tondo_error.what, "Run the command again with --debug to see the traceback.")
     return WRONG_USAGE if isinstance(error, Usage | SettingsError) else FAILED
 
 
@@ -217,17 +217,17 @@ def _report_misuse(error: typer.TyperException) -> int:
 
     For a group without a command this is the group's help.
     """
-    what = error.format_message().replace(": Value error, ", ": ")
-    if what.startswith("Usage:"):
-        print(what, file=sys.stderr)
+    message = error.format_message().replace(": Value error, ", ": ")
+    if message.startswith("Usage:"):
+        print(message, file=sys.stderr)
     else:
         context = getattr(error, "ctx", None)
-        _print_error(what, f"See {context.command_path if context else 'tondo'} --help.")
+        _print_error(message, f"See {context.command_path if context else 'tondo'} --help.")
     return WRONG_USAGE
 
 
-def _print_error(what: str, hint: str) -> None:
-    note(f"Error: {what}")
+def _print_error(message: str, hint: str) -> None:
+    note(f"Error: {message}")
     if hint:
         note(f"Hint: {hint}")
 

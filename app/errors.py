@@ -34,7 +34,7 @@ class Hidden(NotFound):
 
 
 class QuotaUsedUp(QuotaExceeded, Conflict):
-    """The project has no room for another training, or for more data."""
+    """The project has used up its quota for training runs or data."""
 
 
 class QuotaTooSmall(QuotaExceeded, DefinitionError):
@@ -47,7 +47,7 @@ class SettingsError(AppError):
 
 @contextmanager
 def usage(kind: type[TondoError] = BadInput) -> Iterator[None]:
-    """Raises errors of that kind from inside the block as Usage, which exits with code 2."""
+    """Re-raises errors of type ``kind`` as Usage, which exits with code 2."""
     try:
         yield
     except Usage:

@@ -1,8 +1,8 @@
-"""Says how long to wait before a retry."""
+"""Exponential backoff for retries."""
 
 from __future__ import annotations
 
 
-def backoff(retries: int, first: int, longest: int) -> int:
-    """The pause (µs) after so many retries: ``first``, doubled each time up to ``longest``."""
-    return min(first << min(max(retries, 0), 30), longest)
+def backoff(retries: int, initial: int, maximum: int) -> int:
+    """Returns the delay (µs): ``initial``, doubled per retry and capped at ``maximum``."""
+    return min(initial << min(max(retries, 0), 30), maximum)

@@ -1,4 +1,4 @@
-"""Removes the values of users' rows from messages that are stored where no erasure reaches.
+"""Redacts row values from stored messages that an erasure cannot reach.
 
 The caller of an operation still gets the whole error. Both functions are idempotent.
 """
@@ -17,7 +17,7 @@ _ABOUT_DATA = re.compile(
     ).*""",
     re.VERBOSE | re.DOTALL,
 )
-"""Where our own messages go on with data, which may be a number or a line without quotes."""
+"""Matches the phrases in Tondo's messages that precede row data, quoted or not."""
 _COLUMN_OR_QUOTED = re.compile(
     r"""(?P<column>column '[^']*')"""
     r"""|(?<!\w)b?(?P<quote>['"])(?:\\.?|[^\\])*?(?:(?P=quote)(?!\w)|$)""",
@@ -28,13 +28,13 @@ _FOREIGN_ERROR = re.compile(r"\b([A-Z]\w*(?:Error|Exception)|Arrow[A-Z]\w+): .*"
 
 
 def without_row_values(text: str) -> str:
-    """A message for a status or an alert, which keeps the names that its reader needs to act."""
+    """Redacts row values for a status or alert, keeping the names needed to act on it."""
     text = _ABOUT_DATA.sub(rf"\1{_LEFT_OUT}", text)
     return _BAD_VALUE.sub(lambda error: _without_quoted(error[0]), text)
 
 
 def without_any_values(text: str) -> str:
-    """A message for the audit log: also without quoted texts and other code's error messages."""
+    """Redacts row values, quoted strings and third-party error text for the audit log."""
     return _without_quoted(_FOREIGN_ERROR.sub(r"\1", without_row_values(text)))
 
 

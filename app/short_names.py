@@ -13,7 +13,7 @@ import importlib
 import os
 import sys
 
-TYPE_CHECKING = False  # typing's own takes longer to import than all of this
+TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from importlib.machinery import ModuleSpec
@@ -52,14 +52,14 @@ class _ShortNames:
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """The user's own package of that name if there is one, else ours."""
+        """Finds the user's package with this name, falling back to Tondo's."""
         package = name.partition(".")[0]
         if package not in PACKAGES and (package != "tondo" or _full_name(name) == name):
             return None
         if name == package:
-            theirs = self._of_the_user(name)
-            if theirs is not None:
-                return theirs
+            user_spec = self._of_the_user(name)
+            if user_spec is not None:
+                return user_spec
         elif not _is_ours(sys.modules.get(package)):
             return None
         from importlib.util import find_spec, spec_from_loader
@@ -68,15 +68,15 @@ class _ShortNames:
         return spec_from_loader(name, self) if spec else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> ModuleType | None:
-        """Python's own; it is replaced when it is executed."""
+        """Uses default module creation; ``exec_module`` replaces the result."""
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        """Puts the module of the full name in the place of the new one."""
+        """Replaces the placeholder with the module imported by its full name."""
         sys.modules[module.__name__] = importlib.import_module(_full_name(module.__name__))
 
     def get_code(self, name: str) -> CodeType | None:
-        """For ``python -m``."""
+        """Returns the module's code object, which ``python -m`` requires."""
         from importlib.util import find_spec
 
         spec = find_spec(_full_name(name))
@@ -85,16 +85,16 @@ class _ShortNames:
         return code
 
     def _of_the_user(self, name: str) -> ModuleSpec | None:
-        elsewhere = [place for place in sys.path if os.path.abspath(place) != _ROOT]
+        search_paths = [path for path in sys.path if os.path.abspath(path) != _ROOT]
         for finder in sys.meta_path:
-            spec = None if finder is self else finder.find_spec(name, elsewhere)
+            spec = None if finder is self else finder.find_spec(name, search_paths)
             if spec is not None and (spec.origin or _has_code(spec.submodule_search_locations)):
                 return spec
         return None
 
 
 def _full_name(name: str) -> str:
-    """The name that one of our modules has today."""
+    """Returns a Tondo module's current fully qualified name."""
     short = name.removeprefix("tondo.")
     for old, new in _MOVED.items():
         if f"{short}.".startswith(f"{old}."):
@@ -108,5 +108,5 @@ def _has_code(folders: Sequence[str] | None) -> bool:
 
 
 def _is_ours(module: ModuleType | None) -> bool:
-    place = getattr(module, "__file__", None) or ""
-    return place.startswith(_ROOT + os.sep)
+    path = getattr(module, "__file__", None) or ""
+    return path.startswith(_ROOT + os.sep)

@@ -1,4 +1,4 @@
-"""Conversion between text with a time zone and UTC microseconds."""
+"""Parses and formats times and durations, represented as UTC microseconds."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR,
 
 
 def written(moment: int) -> str:
-    """UTC µs as RFC 3339. Raises BadInput outside the years 1 to 9999."""
+    """Formats UTC µs as RFC 3339. Raises BadInput outside the years 1 to 9999."""
     try:
         return _text(moment)
     except OverflowError:
@@ -34,10 +34,10 @@ def _text(moment: int) -> str:
 
 
 def read_moment(text: str, zone: str | None = None) -> int:
-    """RFC 3339 text, or a number of µs, as UTC µs. Raises BadInput for a time without a zone.
+    """Parses an RFC 3339 string or a number of microseconds into UTC µs.
 
-    A day with a zone, such as 2013-11-01Z, means its first microsecond. ``zone`` is that of a
-    time which names none.
+    A date such as 2013-11-01Z means the start of that day. ``zone`` is the default time zone.
+    Raises BadInput if the time is invalid or has no zone.
     """
     if _NUMBER.fullmatch(text):
         return _checked(check_microseconds(int(text)))
@@ -72,7 +72,7 @@ def check_microseconds(moment: int) -> int:
 
 
 def _compact_date(digits: str) -> datetime | None:
-    """The time that digits spell as YYYYMMDD, perhaps with hours, minutes and seconds."""
+    """Parses YYYYMMDD with optional hours, minutes and seconds, or returns None."""
     if len(digits) not in (8, 10, 12, 14) or not digits.startswith(("19", "20")):
         return None
     try:
@@ -82,34 +82,34 @@ def _compact_date(digits: str) -> datetime | None:
 
 
 def read_span(text: str) -> tuple[int, int]:
-    """The start and end in µs of a UTC day, such as 2013-11-01, or of FROM/UNTIL.
+    """Parses a UTC date such as 2013-11-01, or FROM/UNTIL, into a start and end in µs.
 
     Both are times with a zone, or UTC days; UNTIL is excluded.
     Raises BadInput for anything else, or if the end is not after the start.
     """
     if day := _DAY.fullmatch(text):
-        first = read_moment(f"{day[1]}Z")
-        return first, first + DAY
+        start = read_moment(f"{day[1]}Z")
+        return start, start + DAY
     parts = text.split("/")
     if len(parts) != 2:
         raise BadInput(
             f"{text!r} is not a time range",
             "Write a day, such as 2013-11-01, or FROM/UNTIL with time zones.",
         )
-    first, end = map(_read_bound, parts)
-    if end <= first:
+    start, end = map(_read_bound, parts)
+    if end <= start:
         raise BadInput(f"the range {text} does not end after its start", "Write FROM/UNTIL.")
-    return first, end
+    return start, end
 
 
 def _read_bound(text: str) -> int:
-    """A time in µs; a UTC day means its first microsecond."""
+    """Parses a time into µs. A UTC date means its first microsecond."""
     day = _DAY.fullmatch(text)
     return read_moment(f"{day[1]}Z" if day else text)
 
 
 def read_as_of(text: str) -> int:
-    """A time in µs; a UTC day means its last microsecond."""
+    """Parses a time into µs. A UTC date means its last microsecond."""
     return read_span(text)[1] - 1 if _DAY.fullmatch(text) else read_moment(text)
 
 
@@ -120,7 +120,7 @@ def _checked(moment: int) -> int:
 
 
 def read_duration(text: str) -> int:
-    """A duration like ``7d``, ``6h`` or ``90s``, in µs. Raises BadInput for zero or other text."""
+    """Parses a duration such as ``7d`` into µs. Raises BadInput if invalid or zero."""
     micros = read_length(text)
     if not micros:
         raise BadInput(f"{text!r} is not a duration above zero", _DURATION_HINT)
@@ -128,10 +128,10 @@ def read_duration(text: str) -> int:
 
 
 def read_length(text: str) -> int:
-    """Like ``read_duration``, but allows zero (``0s``)."""
-    found = _LENGTH.fullmatch(text.strip())
-    if found is None:
+    """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
+    match = _LENGTH.fullmatch(text.strip())
+    if match is None:
         raise BadInput(f"{text!r} is not a duration", _DURATION_HINT)
-    if (micros := int(found[1]) * _UNITS[found[2]]) > CALENDAR:
+    if (micros := int(match[1]) * _UNITS[match[2]]) > CALENDAR:
         raise BadInput(f"{text!r} is not a duration within 10,000 years", _DURATION_HINT)
     return micros

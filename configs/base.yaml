@@ -10,15 +10,15 @@ http:
   api: auto                     # the control API; auto starts it on first use if host is loopback
 
 sign_on:
-  issuer: ""                    # the OpenID Connect provider, exactly as its tokens name it
+  issuer: ""                    # the OpenID Connect provider, exactly as it appears in its tokens
   client_id: ""                 # a public client that may redirect to http://127.0.0.1
-  public_client_secret: ""      # only for providers that demand one; anyone can read it
-  audiences: ""                 # comma-separated: further audiences to accept
+  public_client_secret: ""      # only for providers that require one; anyone can read it
+  audiences: ""                 # additional audiences to accept, comma-separated
   name_claim: ""                # empty: the verified e-mail address, else the subject
   groups_claim: groups          # the claim that lists a person's groups
   scopes: openid profile email offline_access # requested at sign-in
   operators: ""                 # comma-separated people, or groups as group:NAME
-  viewers: ""                   # the same, for viewers of all projects; * is everyone who signs in
+  viewers: ""                   # people or groups who can view all projects; * is everyone who signs in
 
 state:
   url: ""                       # postgresql://user@host/database; needs storage.url
@@ -40,59 +40,59 @@ dashboard:
 metrics:
   port: 9102                    # Prometheus metrics, on loopback
   prometheus_url: http://127.0.0.1:9090 # for the charts in Ray's dashboard
-  grafana_url: http://127.0.0.1:3000 # the same, as browsers reach it
+  grafana_url: http://127.0.0.1:3000 # Grafana's URL as seen from the browser, for Ray's dashboard
 
 serving:
   replicas: auto                # auto: 2; on loopback 1 until load or a model of tier 1 or 2 needs 2
-  max_replicas: 0               # if larger than replicas, their number follows the load
+  max_replicas: 0               # enables autoscaling if larger than replicas
   replica_cpus: 0.5             # logical CPUs that a replica reserves
   max_in_flight: 256            # concurrent requests per replica
   own_tiers: ""                 # tiers with dedicated replicas, such as "1,4"
-  log_rate: 1.0                 # share of entities whose predictions are logged
+  log_rate: 1.0                 # fraction of entities whose predictions are logged
   model_bytes: 1000000000       # memory for loaded models in each replica
   haproxy_metrics_port: 9101    # Ray binds it to all interfaces
   haproxy_stats_port: 8404      # Ray binds it to all interfaces
   grpc_port: 0                  # the Open Inference Protocol over gRPC; 0: off
-  first_replica_port: 30000     # replicas listen on this range, behind HAProxy
-  last_replica_port: 31000      # the end of that range
+  first_replica_port: 30000     # start of the port range for replicas, behind HAProxy
+  last_replica_port: 31000      # end of the port range for replicas
 
 control:
-  interval_s: 2.0               # between two steps of the control loop
-  validation_timeout_s: 120.0   # to test a new model version
-  staging_timeout_s: 60.0       # for all replicas to load it
+  interval_s: 2.0               # time between control loop steps
+  validation_timeout_s: 120.0   # timeout for validating a new model version
+  staging_timeout_s: 60.0       # timeout for all replicas to load a new version
 
 alerts:
   webhook_url: ""               # receives every alert as JSON
-  webhook_secret_file: ""       # the secret that signs them
+  webhook_secret_file: ""       # file with the secret that signs webhook requests
   receivers_file: ""            # lists chats, on-call tools and mailboxes
 
 traces:
   url: ""                       # an OTLP collector, such as http://collector:4318/v1/traces
-  rate: 0.01                    # share of requests to trace, unless the caller decides
+  rate: 0.01                    # fraction of requests to trace, unless the caller decides
 
 stream:
-  flush_s: 1.0                  # longest time until an event is online
+  flush_s: 1.0                  # maximum time until an event is online
   land_s: 60.0                  # how often events are committed to the lake
   snapshot_s: 300.0             # how often a worker's state is copied for other nodes
   checkpoint_dir: ""            # a local folder on each node, if they share home
   log: embedded                 # embedded, kafka or redis
-  log_prefix: tondo.            # of topics and keys
-  log_timeout_s: 10.0           # a slower server counts as unavailable
+  log_prefix: tondo.            # prefix for topics and keys
+  log_timeout_s: 10.0           # timeout for requests to the event log server
   kafka_servers: 127.0.0.1:9092 # comma-separated
   kafka_replication: 1          # for topics that Tondo creates; use 3 in production
-  kafka_tls: false              # whether the brokers speak TLS
-  kafka_ca_file: ""             # PEM, if the system does not know their authority
-  kafka_certificate_file: ""    # PEM, for brokers that demand a client certificate
-  kafka_key_file: ""            # its key
+  kafka_tls: false              # whether the brokers use TLS
+  kafka_ca_file: ""             # CA certificate (PEM), if the system does not trust the brokers' CA
+  kafka_certificate_file: ""    # PEM, for brokers that require a client certificate
+  kafka_key_file: ""            # private key for the client certificate
   kafka_user: ""                # empty: no authentication
-  kafka_password_file: ""       # its password
+  kafka_password_file: ""       # file with the Kafka password
   kafka_mechanism: SCRAM-SHA-512 # or SCRAM-SHA-256 or PLAIN
   registry_url: ""              # the schema registry of existing topics
   registry_user: ""             # empty: no authentication
-  registry_password_file: ""    # its password
+  registry_password_file: ""    # file with the schema registry password
   redis_url: redis://127.0.0.1:6379/0 # rediss:// for TLS
-  redis_password_file: ""       # its password
-  redis_replicas: 0             # that must have an event before it is acknowledged
+  redis_password_file: ""       # file with the Redis password
+  redis_replicas: 0             # replicas that must receive an event before it is acknowledged
   redis_must_fsync: true        # reject servers that acknowledge before writing to disk
 
 lake:
@@ -100,41 +100,41 @@ lake:
   snapshots_h: 24               # hours to keep every snapshot
   days: 90                      # days to keep the last snapshot of each day
   unfinished_h: 24              # hours to keep the files of interrupted writes
-  maintain_s: 3600              # interval of maintenance; 0: never
+  maintain_s: 3600              # maintenance interval; 0: never
   catalog: ""                   # a catalog in .pyiceberg.yaml in which to publish the tables
-  catalog_prefix: tondo_        # of their names there
-  outside: ""                   # places that non-operators may read: s3://bucket,/data,kafka://broker:9092
+  catalog_prefix: tondo_        # prefix for names in that catalog
+  outside: ""                   # locations that non-operators may read: s3://bucket,/data,kafka://broker:9092
 
 online:
   cache_s: 60.0                 # how long a replica caches features; 0: not at all
   cache_redis_url: ""           # a Redis or Redis Cluster as a shared cache
-  cache_redis_password_file: "" # its password
+  cache_redis_password_file: "" # file with the shared cache's password
   cache_deadline_s: 0.1         # a slower shared cache is bypassed
   cache_actors: 0               # cache processes between replicas and store, about 550 MiB each
   shared_cache_s: 300.0         # maximum age across all caches; at most 300
   store: embedded               # embedded, redis or cassandra
-  deadline_s: 2.0               # a slower server counts as unavailable
+  deadline_s: 2.0               # timeout for requests to the online store
   redis_url: redis://127.0.0.1:6379/0 # rediss:// for TLS
-  redis_prefix: tondo           # of its keys
-  redis_password_file: ""       # its password
+  redis_prefix: tondo           # prefix for Redis keys
+  redis_password_file: ""       # file with the Redis password
   cassandra_contact_points: 127.0.0.1 # comma-separated
-  cassandra_port: 9042          # their port
-  cassandra_data_centre: datacenter1 # a quorum of its nodes must answer
-  cassandra_other_data_centres: "" # also keep copies, and answer if the first one does not
-  cassandra_writes_fail_over: false # whether they then acknowledge writes too
+  cassandra_port: 9042          # port of the contact points
+  cassandra_data_centre: datacenter1 # primary data center; a quorum of its nodes must respond
+  cassandra_other_data_centres: "" # data centers that hold replicas and serve reads on failover
+  cassandra_writes_fail_over: false # whether writes also fail over to the other data centers
   cassandra_keyspace: tondo     # created if it does not exist
-  cassandra_replication: 3      # copies per data centre in a new keyspace
+  cassandra_replication: 3      # replicas per data center in a new keyspace
   cassandra_user: ""            # empty: no authentication
-  cassandra_password_file: ""   # its password
-  cassandra_ca_file: ""         # the authority's certificate; turns on TLS
+  cassandra_password_file: ""   # file with the Cassandra password
+  cassandra_ca_file: ""         # CA certificate; enables TLS
 
 training:
   sent_code: "on"               # who may send code: "on" (owners), developers (too) or "off"
-  max_loss: 0.2                 # share by which a new version may be worse, whatever its gates allow
-  variables: ""                 # comma-separated secrets of the gateway that trainings get too
+  max_loss: 0.2                 # fraction by which a new version may be worse, regardless of its gates
+  variables: ""                 # comma-separated gateway secrets that training runs also receive
   cache_bytes: 10000000000      # disk space for outputs of training steps; 0: keep none
   cpu_hour_price: 0.0           # in any currency, for the cost of runs; 0: unknown
-  gpu_hour_price: 0.0           # the same for GPUs
+  gpu_hour_price: 0.0           # price of a GPU hour, in the same currency; 0: unknown
 
 models:
   trusted_keys: ""              # comma-separated keys of installations whose exports are accepted

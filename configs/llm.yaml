@@ -1,5 +1,5 @@
 # The GenAI Gateway: its providers, the models that it offers, and the policies for requests.
-# Give secrets by reference: env:NAME or file:PATH.
+# Specify secrets by reference: env:NAME or file:PATH.
 #
 #   openai:    {schema: openai, base_url: https://api.openai.com/v1, secret: env:OPENAI_API_KEY}
 #   anthropic: {schema: anthropic, base_url: https://api.anthropic.com, secret: env:ANTHROPIC_API_KEY}
@@ -21,7 +21,7 @@ prices:
   echo: {free: true}
   local: {free: true}
 
-# What each project may spend, unless it has an entry of its own. A private provider then needs a price, too.
+# The default spending limit per project. With a limit, private providers also need a price.
 projects:
   "*": {usd_per_month: 100}
 

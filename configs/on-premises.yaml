@@ -1,4 +1,4 @@
-# Tondo on machines that you have, over SSH: `ray up configs/on-premises.yaml` in a clone of the
+# Tondo on your own machines, over SSH: `ray up configs/on-premises.yaml` in a clone of the
 # repository. docs/production.md says what the machines and the servers need.
 cluster_name: tondo
 
@@ -41,7 +41,7 @@ setup_commands:
 head_start_ray_commands:
   - ray stop
   - |
-    export RAY_enable_autoscaler_v2=0 # the second one does not start such machines
+    export RAY_enable_autoscaler_v2=0 # autoscaler v2 does not start on-premises nodes
     variables=$(tondo env) && eval "$variables" && ulimit -n $(ulimit -Hn) &&
     ray start --head --port=6379 --metrics-export-port=9102 --autoscaling-config=~/ray_bootstrap_config.yaml
   - tondo up --address 127.0.0.1:6379

@@ -1,12 +1,12 @@
 # For several machines, which share only servers. Copy this file, write your own values in place of
-# <...>, and name it: tondo up --config FILE. Each machine needs the files with passwords.
+# <...>, and run: tondo up --config FILE. Each machine needs the files with passwords.
 # `make cluster-demo` starts all of these servers on one machine, and runs the flights with this file.
 
 http:
-  host: 0.0.0.0                 # every machine answers predictions, with an API key
+  host: 0.0.0.0                 # every machine serves predictions, with an API key
 
 serving:
-  replicas: 4                   # at least as many as machines that should answer
+  replicas: 4                   # at least one per serving machine
 
 state:                          # PostgreSQL: resources, model versions, and the catalog of tables
   url: postgresql://tondo@<postgres>/tondo      # HOST:PORT; an empty database that this user owns
@@ -20,7 +20,7 @@ stream:                         # Kafka: events on their way to features and tab
   kafka_servers: <kafka>        # HOST:PORT of some brokers, comma-separated
   kafka_replication: 3          # copies of each event
   kafka_tls: true
-  kafka_ca_file: /run/secrets/kafka-ca.pem      # "": an authority that the system knows
+  kafka_ca_file: /run/secrets/kafka-ca.pem      # "": use the system's trusted CAs
   kafka_user: tondo
   kafka_password_file: /run/secrets/kafka
 
@@ -32,7 +32,7 @@ online:                         # Cassandra: the features that requests read
   cassandra_replication: 3      # copies of each cell
   cassandra_user: tondo
   cassandra_password_file: /run/secrets/cassandra
-  cassandra_ca_file: ""         # the certificate of its authority turns on TLS
+  cassandra_ca_file: ""         # CA certificate; enables TLS
   cache_redis_url: rediss://tondo@<redis>/0     # HOST:PORT of a Redis for this cache alone, or of
                                                 # any server of a Redis Cluster
   cache_redis_password_file: /run/secrets/redis

@@ -23,7 +23,7 @@ from tondo.serving.logs import log_as_json
 NAME = "tondo:control"
 
 _REST = 5
-"""After a step without actions, the loop pauses for so many times the CPU time of the step."""
+"""After an idle step, the loop pauses for this multiple of the step's CPU time."""
 
 _log = logging.getLogger("tondo.control")
 
@@ -36,11 +36,11 @@ class Plane(Protocol):
         ...
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
-        """Answers a command."""
+        """Runs a command and returns its result."""
         ...
 
     def close(self) -> None:
-        """Closes everything that it has open."""
+        """Releases the control plane's resources."""
         ...
 
 
@@ -48,7 +48,7 @@ BuildPlane = Callable[[], Plane]
 
 
 class ControlActor:
-    """Runs a step after each command and at intervals, and answers commands meanwhile."""
+    """Handles commands, and runs a control step periodically and after each command."""
 
     def __init__(self, build: BuildPlane, interval_s: float = 2.0) -> None:
         log_as_json(_log)
@@ -60,17 +60,17 @@ class ControlActor:
         self._last_failure = ""
         self._actions = metrics.Counter(
             "tondo_reconcile_actions_total",
-            description="Actions of the control loop, by kind.",
+            description="Control loop actions, by kind.",
             tag_keys=("action",),
         )
         self._thread = threading.Thread(target=self._run, name=NAME, daemon=True)
         self._thread.start()
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
-        """Passes a command to the plane, and starts a step for what it may have changed."""
-        answer = self._plane.ask(command, arguments)
+        """Runs a command, then triggers a step to reconcile any changes."""
+        result = self._plane.ask(command, arguments)
         self._wake.set()
-        return answer
+        return result
 
     def wake(self) -> None:
         """Starts a step now."""
@@ -87,7 +87,7 @@ class ControlActor:
         }
 
     def stop(self) -> None:
-        """Ends the loop after the step in progress and closes the plane."""
+        """Stops the loop after the current step and closes the control plane."""
         self._stop.set()
         self._wake.set()
         self._thread.join(timeout=30)
@@ -101,27 +101,28 @@ class ControlActor:
 
     def _step(self) -> float:
         """Runs a step. Returns its CPU time (s) if there was nothing to do, else 0."""
-        started, computed = time.monotonic(), time.thread_time()
+        started, cpu_start = time.monotonic(), time.thread_time()
         try:
-            done = self._plane.step()
-            for action, count in done.items():
+            action_counts = self._plane.step()
+            for action, count in action_counts.items():
                 self._actions.inc(count, {"action": action})
-            return 0.0 if done else time.thread_time() - computed
+            return 0.0 if action_counts else time.thread_time() - cpu_start
         except Exception as error:
             self._failures += 1
             self._actions.inc(1, {"action": "Failure"})
             self._last_failure = "".join(traceback.format_exception_only(error)).strip()
-            took = round(time.monotonic() - started, 3)
-            _log.error("step failed", exc_info=error, extra={"seconds": took})
+            elapsed_s = round(time.monotonic() - started, 3)
+            _log.error("step failed", exc_info=error, extra={"seconds": elapsed_s})
             return 0.0
         finally:
             self._steps += 1
 
 
 def _built(build: BuildPlane, interval_s: float) -> Plane:
-    """The plane. Ray gives an actor up whose start fails, so a restarted one tries until it works.
+    """Builds the control plane, retrying indefinitely if the actor was restarted.
 
-    A database may come back later than the machine, for instance.
+    Ray abandons an actor whose constructor fails, and after a reboot the database may not be
+    available yet.
     """
     while True:
         try:
@@ -129,17 +130,17 @@ def _built(build: BuildPlane, interval_s: float) -> Plane:
         except Exception as error:
             if not ray.get_runtime_context().was_current_actor_reconstructed:
                 raise  # `tondo up` reports it
-            _log.error("the control plane does not start", exc_info=error)
+            _log.error("the control plane failed to start", exc_info=error)
             time.sleep(interval_s)
 
 
 def start_control(
     build: BuildPlane, *, interval_s: float, placed: Mapping[str, Any] | None = None
 ) -> Any:
-    """Starts the control actor, or returns the running one. Ray restarts it without limit.
+    """Starts the control actor, or returns the running one. Ray always restarts it.
 
-    ``placed`` are Ray's options for its place. Without any, it stays on the node of this process,
-    because only it writes the files there.
+    ``placed`` holds Ray scheduling options. By default the actor is pinned to the current node,
+    because it is the only writer of the files there.
     """
     actor = detached(
         ControlActor,

@@ -18,12 +18,16 @@ def start_event_writer(writer: type, home: str, node: str = "") -> Any:
     """Starts ``writer(home)`` as an actor, or returns the running one.
 
     It starts on the ``node`` with this id, by default that of this process.
-    Ray restarts it without limit. A call that was interrupted is not repeated, because its events
+    Ray restarts it without limit. A call that was interrupted is not retried, because its events
     may have been written.
     """
-    place = on_node(node, soft=True)
+    strategy = on_node(node, soft=True)
     actor = detached(
-        actor_class(), NAME, max_task_retries=0, max_concurrency=_CALLS, scheduling_strategy=place
+        actor_class(),
+        NAME,
+        max_task_retries=0,
+        max_concurrency=_CALLS,
+        scheduling_strategy=strategy,
     )
     return actor.remote(writer, home)
 

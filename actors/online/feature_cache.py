@@ -26,7 +26,7 @@ from tondo.serving.capacity.node_pools import FOR_SERVING
 
 _CONCURRENCY = 32
 _LONGEST_S = 0.4
-"""The longest wait for a cache, because other requests wait meanwhile."""
+"""The maximum timeout for a cache call, which blocks other requests."""
 
 BuildReads = Callable[[], OnlineReads]
 
@@ -70,10 +70,9 @@ class Shard:
         self._actor: Any = None
 
     def ask(self, method: str, *arguments: Any) -> Any:
-        """Calls the actor. Returns its answer, or the error that the store raised there.
+        """Calls the actor and returns its result, or the error that the store raised.
 
-        Raises Unavailable if the actor does not answer in time, and at once while the circuit is
-        open.
+        Raises Unavailable on timeout, or immediately while the circuit breaker is open.
         """
         return self._breaker.call(lambda: self._call(method, *arguments))
 
@@ -90,11 +89,11 @@ class Shard:
                 return cause
             self._actor = None
             raise Unavailable(
-                f"{self._name} does not answer: {type(error).__name__}", "Check tondo status."
+                f"{self._name} is not responding: {type(error).__name__}", "Check tondo status."
             ) from error
 
     def _patience_s(self) -> float:
-        """At most half of the request's remaining time, because the store may have to answer."""
+        """Returns a timeout that leaves half the remaining time for reading the store."""
         deadline = current_deadline()
         if deadline is ENDLESS:
             return self._deadline_s
@@ -102,7 +101,7 @@ class Shard:
 
 
 class CachePool(OnlineReads):
-    """Implements OnlineReads with the actors of these names, or ``around`` if one does not answer.
+    """Reads through the named cache actors, falling back to ``around`` if one is down.
 
     All views of an entity belong to one actor, which reads them with one statement. Actors are
     called in parallel.
@@ -120,39 +119,39 @@ class CachePool(OnlineReads):
         return versions
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
-        shares: dict[int, list[EntityKey]] = {}
+        keys_by_shard: dict[int, list[EntityKey]] = {}
         for view, key in dict.fromkeys(entities):
-            shares.setdefault(self._number(key), []).append((view, key))
+            keys_by_shard.setdefault(self._number(key), []).append((view, key))
 
-        def answer(number: int) -> Sequence[Found | None]:
-            found: Sequence[Found | None] = self._answer(number, "read", shares[number], at)
-            return found
+        def read_shard(index: int) -> Sequence[Found | None]:
+            cells: Sequence[Found | None] = self._answer(index, "read", keys_by_shard[index], at)
+            return cells
 
         # The threads need the request's deadline, which is in the context.
-        calls = [(copy_context(), answer, number) for number in shares]
-        answers = (self._threads.map if len(shares) > 1 else map)(_run, calls)
-        found: dict[EntityKey, Found | None] = {}
-        for share, answered in zip(shares.values(), answers, strict=True):
-            found |= zip(share, answered, strict=True)
-        return [found[each] for each in entities]
+        calls = [(copy_context(), read_shard, index) for index in keys_by_shard]
+        results = (self._threads.map if len(keys_by_shard) > 1 else map)(_run, calls)
+        cells: dict[EntityKey, Found | None] = {}
+        for keys, shard_cells in zip(keys_by_shard.values(), results, strict=True):
+            cells |= zip(keys, shard_cells, strict=True)
+        return [cells[each] for each in entities]
 
     def _number(self, key: bytes) -> int:
-        """The number of the actor for the hash of a key."""
+        """Returns the index of the shard that owns a key."""
         return crc32(key) * len(self._shards) >> 32
 
-    def _answer(self, number: int, method: str, *arguments: Any) -> Any:
+    def _answer(self, index: int, method: str, *arguments: Any) -> Any:
         try:
-            answer = self._shards[number].ask(method, *arguments)
+            result = self._shards[index].ask(method, *arguments)
         except Unavailable:
             return getattr(self._around, method)(*arguments)
-        if isinstance(answer, FeatureError):
-            raise answer
-        return answer
+        if isinstance(result, FeatureError):
+            raise result
+        return result
 
 
 def _run(call: tuple[Context, Callable[[int], Sequence[Found | None]], int]) -> Any:
-    context, answer, number = call
-    return context.run(answer, number)
+    context, read_shard, index = call
+    return context.run(read_shard, index)
 
 
 def _running(name: str) -> Any:

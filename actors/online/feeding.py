@@ -1,4 +1,4 @@
-"""Runs the feed of a stream's partition in a thread, and takes commands between its steps."""
+"""Runs a partition's topic feed in a thread, and handles commands between steps."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ class Feeding:
         threading.Thread(target=self._run, name=f"{name}:topic", daemon=True).start()
 
     def report(self) -> dict[str, Any]:
-        """The feed's latest report, and the error that it is ``failing`` with; None until known."""
+        """Returns the latest report. ``failing`` is the current error, or None if unknown."""
         return {**self._report, "failing": self._failing}
 
     def settle(self) -> None:
-        """Waits until no event that is older than this call can still come. Raises Unavailable."""
+        """Waits until all events older than this call have arrived. Raises Unavailable."""
         with self._opened() as feed:
             feed.settle()
 
@@ -60,14 +60,14 @@ class Feeding:
         return actions
 
     def restart(self, source: Source) -> None:
-        """Continues with another definition of the source."""
+        """Restarts the feed with a new source definition."""
         with self._between_steps():
             self._source = source
             self._close_feed()
         self._retry.set()
 
     def close(self) -> None:
-        """Ends after the step in progress, and lets others append to the log."""
+        """Stops after the current step and releases the log to other writers."""
         self._is_closed = True
         self.restart(self._source)
 
@@ -123,7 +123,7 @@ class Feeding:
 
 
 def one_line(error: Exception) -> str:
-    """An error with its hint, for a status or an alert."""
+    """Formats an error and its hint as one line, for a status or an alert."""
     if isinstance(error, TondoError):
         return " ".join(f"{error.what.rstrip('.')}. {error.hint}".split())
     return " ".join("".join(traceback.format_exception_only(error)).split())

@@ -2,7 +2,7 @@
 
 A thread reads new events at intervals, flushes them to the online store and commits them to the
 lake. Calls can request this earlier. All state is in the processor's checkpoint: if the actor dies,
-Ray restarts it, it continues from there, and the interrupted calls are repeated. Another thread
+Ray restarts it, it continues from there, and the interrupted calls are retried. Another thread
 copies the checkpoint for workers on other nodes.
 """
 
@@ -48,9 +48,9 @@ BuildProcessor = Callable[[], "StreamProcessor"]
 
 
 class TracedEvents:
-    """The traced events that one stream worker has still to bring online.
+    """Tracks a stream worker's traced events until they are online.
 
-    ``open_traces`` is called with the first of them. With many, the oldest are forgotten.
+    ``open_traces`` is called on first use. When the queue is full, the oldest entries are dropped.
     """
 
     def __init__(self, worker: str, open_traces: OpenTraces) -> None:
@@ -61,7 +61,7 @@ class TracedEvents:
         self._seeing = threading.Lock()
 
     def follow(self, end: int, traceparent: str, now: int) -> None:
-        """Takes events in that were appended before the offset ``end`` at ``now`` (UTC µs)."""
+        """Tracks the events before offset ``end``, appended at ``now`` (UTC µs)."""
         self._traces = self._traces or self._open_traces()
         if self._traces is not None:
             self._waiting.append((end, traceparent, now))
@@ -70,16 +70,16 @@ class TracedEvents:
         """Ends the spans of all events before an offset, which are online."""
         with self._seeing:
             for _ in range(len(self._waiting)):
-                one = self._waiting.popleft()
-                if one[0] > offset:
-                    self._waiting.append(one)
+                entry = self._waiting.popleft()
+                if entry[0] > offset:
+                    self._waiting.append(entry)
                 else:
-                    self._end(*one)
+                    self._end(*entry)
 
     def _end(self, end: int, traceparent: str, appended_at: int) -> None:
-        about: dict[str, str | int] = {"tondo.worker": self._worker, "tondo.offset": end}
+        attributes: dict[str, str | int] = {"tondo.worker": self._worker, "tondo.offset": end}
         if self._traces is not None:
-            with self._traces.span("online", about, traceparent, start=appended_at):
+            with self._traces.span("online", attributes, traceparent, start=appended_at):
                 pass
 
 
@@ -101,8 +101,8 @@ class StreamHealth:
         descriptions = {
             "lag_seconds": "Longest recent time from an event's append until it was online.",
             "backlog_events": "Events in the log that have not been read.",
-            "behind_seconds": "Time since the worker had read everything in the log.",
-            "quarantined_events": "Events set aside because the worker could not process them.",
+            "behind_seconds": "Time since the worker last caught up with the log.",
+            "quarantined_events": "Events quarantined because the worker could not process them.",
         }
         self._gauges = {
             name: metrics.Gauge(f"tondo_stream_{name}", description=text, tag_keys=_TAGS)
@@ -138,7 +138,7 @@ class StreamHealth:
         self._set("backlog_events", events)
 
     def beat(self, failing: str | None, now: int) -> None:
-        """Records a round of the worker. ``failing`` is the error, empty, or None if unknown."""
+        """Records a heartbeat. ``failing`` is the error: empty if none, None if unknown."""
         self._set("behind_seconds", max(0.0, (now - self._caught_up) / SECOND))
         self.latest |= {"failing": failing or "", "is_starting": failing is None}
 
@@ -150,7 +150,7 @@ class StreamHealth:
 class StreamWorker:
     """Runs one processor. A lock keeps calls from seeing an incomplete step of the thread.
 
-    A failed step is logged, counted and repeated. The processor is built when it is first needed;
+    A failed step is logged, counted and retried. The processor is built when it is first needed;
     if that fails, every call raises the error until it succeeds. ``open_feed`` is for sources with
     a topic.
     """
@@ -212,12 +212,12 @@ class StreamWorker:
         return self._replay(0)
 
     def resume(self, start: str, dry_run: bool = False) -> list[str]:
-        """Lets a stopped topic continue at ``start``, and says what that did."""
+        """Resumes a stopped topic at ``start`` and returns the actions taken."""
         self._ensure_open()
         return list(self._topic.call("resume", start, dry_run))
 
     def refresh(self) -> None:
-        """Reloads the definitions, after landing what was judged by the previous ones."""
+        """Commits the events validated under the old definitions, then reloads."""
         with self._lock:
             self._attempt(self._land)
             self.reload()
@@ -261,7 +261,7 @@ class StreamWorker:
         return str(ray.get_runtime_context().get_node_id())
 
     def reload(self) -> None:
-        """Continues with the current definitions."""
+        """Reopens the processor with the current definitions."""
         with self._lock:
             self._release()
             self._opened()
@@ -271,7 +271,7 @@ class StreamWorker:
         self._wake.set()
 
     def stop(self) -> None:
-        """Releases the partition, see ``close``, and ends the actor for good."""
+        """Releases the partition (see ``close``) and exits the actor permanently."""
         self.close()
         ray.actor.exit_actor()
 
@@ -324,12 +324,12 @@ class StreamWorker:
     def _watch_topic(self) -> str | None:
         """Publishes the counts of the topic, if any. Returns its problem; None until it is read."""
         report = self._topic.poll()
-        failing, first = report.pop("failing", ""), report.pop("replay_from", None)
+        failing, replay_from = report.pop("failing", ""), report.pop("replay_from", None)
         self._is_cut_off = failing != ""
         if report:
             self._health.latest["topic"] = report
-        if first is not None and not failing:
-            return self._attempt(lambda: self._replay(first))
+        if replay_from is not None and not failing:
+            return self._attempt(lambda: self._replay(replay_from))
         return None if failing is None else str(failing)
 
     def _replay(self, first: int) -> dict[str, Any]:
@@ -349,7 +349,7 @@ class StreamWorker:
                 self._snapshot = self._processor.snapshot()
 
     def _attempt(self, work: Callable[[], object]) -> str:
-        """Runs a step. Returns the error if it fails, else an empty text."""
+        """Runs a step. Returns the error message, or an empty string on success."""
         try:
             work()
         except Exception as error:
@@ -378,12 +378,12 @@ class StreamWorker:
                 self._health.see_backlog(backlog, now, is_cut_off=self._is_cut_off)
 
     def _before(self, processor: StreamProcessor, now: int) -> int:
-        """The time (UTC µs) from which on events have to wait for another step."""
-        is_joined = any(one.view.source.stream for one in processor.source.joined_views)
+        """Returns the cutoff (UTC µs) at which events are deferred to a later step."""
+        is_joined = any(join.view.source.stream for join in processor.source.joined_views)
         return now - SETTLING if is_joined else FOREVER
 
     def _heard_until(self, now: int) -> int:
-        """A time before which everything has been read, if nothing was left at ``now`` (UTC µs).
+        """Returns the watermark for a worker that was caught up at ``now`` (UTC µs).
 
         It distinguishes a silent source from a worker that has stopped. It is in the past because
         events may still be on their way, and rounded because each new value causes a write.
@@ -400,7 +400,7 @@ class StreamWorker:
         return rows
 
     def _updated_stats(self, processor: StreamProcessor) -> dict[str, Any]:
-        """The stats of the processor, which also update the metrics."""
+        """Updates the metrics and returns the processor's stats."""
         stats = processor.stats()
         self._health.see(stats, self._clock.now())
         self._traced.see(stats["offset"])

@@ -20,7 +20,7 @@ _PATIENCE_S = 20.0
 
 
 class TopicCopier(Feeding):
-    """A Feeding in a process of its own. Ray ends it if its worker dies."""
+    """Runs a topic feed in a separate process. Ray stops it if its worker dies."""
 
     def __init__(self, name: str, open_feed: OpenFeed, source: Source, worker: Any) -> None:
         gc.set_threshold(ALLOCATIONS)
@@ -28,7 +28,7 @@ class TopicCopier(Feeding):
 
 
 class CopierClient:
-    """A worker's handle on its TopicCopier, which it replaces if that dies."""
+    """A worker's handle to its TopicCopier. Restarts the copier if it dies."""
 
     def __init__(self, name: str, open_feed: OpenFeed) -> None:
         self._name, self._open_feed = name, open_feed
@@ -68,7 +68,7 @@ class CopierClient:
             return {"failing": None, **self._report}
 
     def call(self, method: str, *arguments: Any, timeout: float | None = None) -> Any:
-        """The result of a method of the copier. Raises its error, or Unavailable."""
+        """Calls a copier method. Re-raises its error, or raises Unavailable."""
         if (actor := self._actor) is None:
             raise BadInput(f"{self._name} does not follow a topic", "Run tondo status.")
         try:
@@ -79,7 +79,7 @@ class CopierClient:
             raise Unavailable("the topic is not being read", "See why: tondo status") from None
 
     def close(self) -> None:
-        """Ends the copier after its step in progress."""
+        """Stops the copier after its current step."""
         with self._lock:
             if self._actor is not None:
                 with suppress(TondoError):

@@ -1,4 +1,1 @@
-"""The capacity planner: from a load to the nodes, stores and storage that it takes.
-
-Its constants are what ``tondo bench`` measured.
-"""
+"""Estimates the nodes and storage that a workload needs, from ``tondo bench`` results."""

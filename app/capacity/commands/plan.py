@@ -1,4 +1,4 @@
-"""``tondo capacity``: the nodes, stores and costs that a load takes."""
+"""``tondo capacity``: estimates the nodes, stores and costs for a workload."""
 
 from __future__ import annotations
 
@@ -18,40 +18,42 @@ if TYPE_CHECKING:
 
 
 def capacity(
-    predictions_per_s: Annotated[float, typer.Option(min=1, help="At the busiest time.")],
+    predictions_per_s: Annotated[float, typer.Option(min=1, help="Peak predictions per second.")],
     features: Annotated[int, typer.Option(min=1, help="Features read for each prediction.")] = 28,
     views: Annotated[
         int | None,
-        typer.Option(min=1, help="Views that they are from.  [default: one for each six]"),
+        typer.Option(min=1, help="Feature views read.  [default: one per six features]"),
     ] = None,
     entities: Annotated[
         int, typer.Option(min=1, help="Entities with values in each view.")
     ] = 10_000_000,
     skew: Annotated[
-        float, typer.Option(min=0, max=5, help="Exponent of Zipf's law by which they are read.")
+        float, typer.Option(min=0, max=5, help="Zipf exponent of entity popularity.")
     ] = 1.1,
     hit_rate: Annotated[
         float | None,
-        typer.Option(min=0, max=1, help="Share of reads that caches answer.  [default: computed]"),
+        typer.Option(min=0, max=1, help="Cache hit rate.  [default: computed]"),
     ] = None,
     models: Annotated[int, typer.Option(min=1, help="Deployed models.")] = 1,
     model_bytes: Annotated[
-        int, typer.Option(min=1, help="Memory of each; 100 trees take 82 kB.")
+        int, typer.Option(min=1, help="Memory per model; 100 trees take 82 kB.")
     ] = 82_000,
     log_rate: Annotated[
         float | None,
-        typer.Option(min=0, max=1, help="Share of logged predictions.  [default: as in settings]"),
+        typer.Option(
+            min=0, max=1, help="Fraction of predictions logged.  [default: from settings]"
+        ),
     ] = None,
-    events_per_s: Annotated[float, typer.Option(min=0, help="Streamed events.")] = 0,
+    events_per_s: Annotated[float, typer.Option(min=0, help="Stream events per second.")] = 0,
     event_bytes: Annotated[
-        float | None, typer.Option(min=1, help="Size of each.  [default: a card payment]")
+        float | None, typer.Option(min=1, help="Size of one event.  [default: a card payment]")
     ] = None,
     retention: Annotated[str, typer.Option(help="How long events and logs are kept.")] = "30d",
     availability: Annotated[
-        float, typer.Option(min=0, max=0.999999, help="Share of time with enough nodes.")
+        float, typer.Option(min=0, max=0.999999, help="Availability target, as a fraction.")
     ] = 0.9999,
     node_availability: Annotated[
-        float, typer.Option(min=0.5, max=1, help="Share of time that a node is up.")
+        float, typer.Option(min=0.5, max=1, help="Fraction of time that a node is up.")
     ] = 0.999,
     measured: Annotated[
         Path | None,
@@ -75,8 +77,8 @@ def capacity(
 
     settings = load_settings()
     with usage():
-        known, table = load_measurements(measured), load_prices(prices)
-        kept_days = read_duration(retention) / 86_400e6
+        measurements, table = load_measurements(measured), load_prices(prices)
+        retention_days = read_duration(retention) / 86_400e6
     load = Workload(
         predictions_per_s=predictions_per_s,
         features=features,
@@ -88,12 +90,12 @@ def capacity(
         model_bytes=model_bytes,
         log_rate=settings.serving.log_rate if log_rate is None else log_rate,
         events_per_s=events_per_s,
-        event_bytes=event_bytes or known["writers.event_bytes"],
-        retention_days=kept_days,
+        event_bytes=event_bytes or measurements["writers.event_bytes"],
+        retention_days=retention_days,
         availability=availability,
         node_availability=node_availability,
     )
-    plan = make_plan(load, known, table, settings)
+    plan = make_plan(load, measurements, table, settings)
     show_one(
         _data(load, plan, table.currency),
         Output.json if json else output,
@@ -102,7 +104,7 @@ def capacity(
 
 
 def _data(load: Workload, plan: Plan, currency: str) -> CapacityPlan:
-    """The plan for scripts."""
+    """Converts a plan to its JSON representation."""
     reads = plan.replicas.reads
     return {
         "load": {

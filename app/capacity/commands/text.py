@@ -16,17 +16,17 @@ _OFTEN = 10
 
 
 def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
-    """Nodes, reads, storage and limits, each with its reason, and the measurements behind them."""
-    found = plan.replicas
+    """Yields the report's lines: nodes, reads, storage, limits and measurements."""
+    replicas = plan.replicas
     yield (
         f"{load.predictions_per_s:,.0f} predictions/s, {counted(load.features, 'feature')} of "
-        f"{counted(load.views, 'view')}: {counted(found.number, 'replica')}, "
-        f"{found.cpu_us:,.0f} µs of CPU time for each prediction"
+        f"{counted(load.views, 'view')}: {counted(replicas.number, 'replica')}, "
+        f"{replicas.cpu_us:,.0f} µs of CPU time for each prediction"
     )
     yield from _table("NODES", ["NUMBER", "EACH", "NEEDED", "PER MONTH", "DECIDED BY"], [
-        [one.kind, _spared(one), _size(prices.nodes[one.kind]), _needed(one),
-         _price(cost, prices), one.decided_by]
-        for one, cost in zip(plan.nodes, plan.monthly, strict=True)
+        [row.kind, _spared(row), _size(prices.nodes[row.kind]), _needed(row),
+         _price(cost, prices), row.decided_by]
+        for row, cost in zip(plan.nodes, plan.monthly, strict=True)
     ])  # fmt: skip
     yield from _table("READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _reads(load, plan))
     yield ""
@@ -35,11 +35,11 @@ def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
         f"days: {_price(plan.storage_monthly, prices)} per month"
     )
     yield from _table("BREAKS FIRST", ["LOAD", "BECAUSE", "WHAT TO DO"], [
-        [one.part, _filled(one.load), one.why, one.then if one.load > 1 else "nothing"]
-        for one in plan.limits
+        [row.part, _filled(row.load), row.why, row.then if row.load > 1 else "nothing"]
+        for row in plan.limits
     ])  # fmt: skip
     yield from _table("MEASURED", ["VALUE", "BY"], [
-        [one.name, f"{one.value:,.6g}", one.source] for one in plan.measured
+        [row.name, f"{row.value:,.6g}", row.source] for row in plan.measured
     ])  # fmt: skip
 
 
@@ -52,7 +52,7 @@ def _reads(load: Workload, plan: Plan) -> list[list[str]]:
     cache, store = plan.replicas.reads.cache, plan.replicas.reads.store
     rate = load.predictions_per_s
     return [
-        ["caches of the replicas", f"{1 - cache.missing:.1%}", _UNKNOWN],
+        ["replica caches", f"{1 - cache.missing:.1%}", _UNKNOWN],
         ["Redis", f"{cache.missing - store.missing:.1%}", f"{rate * cache.read_by:,.0f}"],
         ["Cassandra", f"{store.missing:.1%}", f"{rate * store.read_by:,.0f}"],
     ]
@@ -67,7 +67,7 @@ def _size(node: NodeType) -> str:
 
 
 def _needed(nodes: Nodes) -> str:
-    """Together; a kind whose needs were not measured has none."""
+    """Formats the total cores and bytes required, or a dash if they were not measured."""
     parts = [f"{nodes.cpus:,.0f} cores"] if nodes.cpus else []
     return ", ".join([*parts, *([_bytes(nodes.bytes)] if nodes.bytes else [])]) or _UNKNOWN
 

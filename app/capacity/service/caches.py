@@ -1,4 +1,4 @@
-"""What caches with a time to live hold and answer, if requests arrive at random."""
+"""Models the size and hit rate of TTL caches under random request arrivals."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _SINGLE, _GROUPS = 10_000, 2_000
 
 
 def kept(rates: Array, life_s: Any) -> Array:
-    """The probability that a cache has an entity that is asked for at this rate (1/s).
+    """Returns the probability that an entity is cached, given its request rate (1/s).
 
-    A read keeps it for ``life_s``; then it is gone until the next one: λT ÷ (1 + λT).
+    An entry expires after ``life_s`` and is reloaded by the next read: λT ÷ (1 + λT).
     """
     expected = rates * life_s
     probabilities: Array = expected / (1 + expected)
@@ -24,9 +24,10 @@ def kept(rates: Array, life_s: Any) -> Array:
 
 @dataclass(frozen=True, slots=True)
 class Popularity:
-    """Entities in groups of about equal popularity, so that a billion of them fit into memory.
+    """Entities grouped by popularity, so that a billion of them fit in memory.
 
-    ``shares`` are those of one entity of each group in all requests, ``counts`` the group's size.
+    For each group, ``shares`` is the fraction of requests per entity and ``counts`` is the number
+    of entities.
     """
 
     shares: Array
@@ -34,7 +35,7 @@ class Popularity:
 
     @classmethod
     def zipf(cls, entities: int, exponent: float) -> Self:
-        """The n-th entity is asked for n^-exponent times as often as the first one."""
+        """Builds a distribution in which the n-th entity has weight n^-exponent."""
         singles = np.arange(1, min(entities, _SINGLE) + 1, dtype=float)
         ends = np.geomspace(_SINGLE, max(entities, _SINGLE), _GROUPS).round()
         edges = np.unique(ends) + 0.5
@@ -45,7 +46,7 @@ class Popularity:
         return cls(weights / (weights * counts).sum(), counts)
 
     def hit_rate(self, rate: float, life_s: float) -> float:
-        """The share of so many requests per second that a cache answers."""
+        """Returns the cache hit rate at ``rate`` requests per second."""
         return float((self.counts * self.shares * kept(self.shares * rate, life_s)).sum())
 
     def held(self, rate: float, life_s: float) -> float:
@@ -54,7 +55,7 @@ class Popularity:
 
 
 def _integral(end: Array, exponent: float) -> Array:
-    """That of x^-exponent, up to a constant."""
+    """Evaluates the antiderivative of x^-exponent at ``end``."""
     if exponent == 1:
         return np.log(end)
     integral: Array = end ** (1 - exponent) / (1 - exponent)

@@ -1,4 +1,4 @@
-"""The measurements that plans rest on: those of Tondo's benchmarks, or of the user's own."""
+"""Loads the benchmark results that capacity plans are based on."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIGS
 
 _DEFAULTS = CONFIGS / "capacity" / "measured.json"
-_HINT = "Write one with tondo bench NAME --json FILE."
+_HINT = "Create a report with tondo bench NAME --json FILE."
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,38 +29,39 @@ class Figure:
 class Measurements:
     """Measured values by name, such as ``serving.cpu_us_per_prediction``.
 
-    ``used`` are those that were read.
+    ``used`` records the measurements that were read.
     """
 
     figures: Mapping[str, Figure]
     used: dict[str, Figure] = field(default_factory=dict)
 
     def __getitem__(self, name: str) -> float:
-        """A value, which counts as used from then on."""
+        """Returns a measurement's value and marks it as used."""
         figure = self.used[name] = self.figures[name]
         return figure.value
 
 
 def load_measurements(file: Path | None = None) -> Measurements:
-    """The figures of Tondo's benchmarks, with those of the user's report in their place.
+    """Loads the built-in benchmark results, with overrides from ``file``.
 
-    Raises BadInput if that is no report of ``tondo bench``.
+    Raises BadInput if the file is not a ``tondo bench`` report.
     """
     figures: dict[str, Figure] = {}
     for report in orjson.loads(_DEFAULTS.read_bytes()):
         figures |= _figures(report, f"benchmark of {report['date']}")
     if file is None:
         return Measurements(figures)
-    users: dict[str, Figure] = {}
+    overrides: dict[str, Figure] = {}
     for report in _reports(file):
-        users |= _figures(report, file.name)
-    common = users.keys() & figures.keys()
+        overrides |= _figures(report, file.name)
+    common = overrides.keys() & figures.keys()
     if not common:
         benches = ", ".join(sorted({name.partition(".")[0] for name in figures}))
         raise BadInput(
-            f"{file} has no figures that a plan can use", f"They are those of {benches}."
+            f"{file} has no figures that a plan can use",
+            f"Pass a report from one of these benchmarks: {benches}.",
         )
-    return Measurements(figures | {name: users[name] for name in common})
+    return Measurements(figures | {name: overrides[name] for name in common})
 
 
 def _reports(file: Path) -> list[Mapping[str, Any]]:
@@ -76,7 +77,7 @@ def _reports(file: Path) -> list[Mapping[str, Any]]:
 
 
 def _figures(report: Mapping[str, Any], source: str) -> dict[str, Figure]:
-    """The numbers of a report; what was not measured is null there, and left out."""
+    """Extracts a report's positive numbers, skipping unmeasured (null) values."""
     return {
         name: Figure(name, float(value), source)
         for name, value in _flat(report["values"], str(report.get("name")))

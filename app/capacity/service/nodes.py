@@ -1,4 +1,4 @@
-"""The nodes of each kind that a load takes, and what decides their number."""
+"""Computes how many nodes of each kind a workload needs, and the limiting resource."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from tondo.serving.capacity.autoscaling import SHARE
 
 GB, DAY_S = 1e9, 86_400
 _VERSIONS = 2
-"""Of each view: the current one, and the one before or the next."""
+"""Versions stored per view: the current version, plus the previous or next."""
 _FULL = 0.5
-"""The share of a disk to fill, since compaction may need as much again."""
+"""Maximum disk utilization, since compaction may double the space used."""
 _AGGREGATIONS = 5
-"""The features of the entities whose size the stream benchmark measures."""
+"""The number of features per entity in the stream benchmark."""
 
 
 @dataclass(frozen=True, slots=True)
 class Nodes:
-    """Nodes of one kind: ``number`` with ``spare`` ones, and what decides it.
+    """The required nodes of one kind. ``number`` includes the ``spare`` nodes.
 
-    ``cpus`` (cores) and ``bytes`` (memory, or disk for Cassandra and Kafka) are what all of them
-    together need to have.
+    ``cpus`` (cores) and ``bytes`` (memory, or disk for Cassandra and Kafka) are totals across the
+    nodes.
     """
 
     kind: Kind
@@ -45,29 +45,29 @@ def serving_nodes(
     prices: Prices,
     object_store_bytes: int,
 ) -> Nodes:
-    """Nodes with replicas and stream workers, one core for each, and one for HAProxy and Ray."""
+    """Sizes serving nodes: a core per replica or worker, plus one for HAProxy and Ray."""
     node, workers = prices.nodes["serving"], _stream_workers(load, measured)
     processes = replicas.number + workers
     process_bytes = measured["serving.replica_memory_bytes"]
     process_bytes += load.models * load.model_bytes / replicas.number
     idle_bytes = measured["demo.idle_memory_bytes"] + object_store_bytes
     proxied_per_s = SHARE * 1e6 / measured["serving.haproxy_cpu_us_per_prediction"]
-    most = {
+    max_processes = {
         "CPU": node.cpus - 1.0,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
         "HAProxy, which has one thread on each node": proxied_per_s
         * replicas.number
         / load.predictions_per_s,
     }
-    reason = min(most, key=lambda name: most[name])
-    number = math.ceil(processes / max(1, math.floor(most[reason])))
+    reason = min(max_processes, key=lambda name: max_processes[name])
+    number = math.ceil(processes / max(1, math.floor(max_processes[reason])))
     spare = spares(number, load.node_availability, load.availability)
     text = f"{reason}: {replicas.number:,} replicas, {workers:,} stream workers"
     return Nodes("serving", number + spare, spare, processes, processes * process_bytes, text)
 
 
 def _stream_workers(load: Workload, measured: Measurements) -> int:
-    """The partitions that the events take, each with a worker on a core of its own."""
+    """Returns the number of stream workers needed, at one core each."""
     if not load.events_per_s:
         return 0
     return math.ceil(load.events_per_s / (SHARE * measured["stream.events_per_cpu_s_json"]))
@@ -80,7 +80,7 @@ def cache_nodes(
     measured: Measurements,
     prices: Prices,
 ) -> Nodes:
-    """Redis as the cache that replicas share; losing one costs nothing but time."""
+    """Sizes the shared Redis cache. It has no spares: losing a node only adds latency."""
     cells = load.views * popularity.held(load.predictions_per_s, SHARED_CACHE_S)
     size = cells * measured["online-store.redis_cache_5_views_bytes_per_cell"]
     cpus = load.predictions_per_s * replicas.reads.cache.server_us / 1e6
@@ -91,24 +91,25 @@ def cache_nodes(
 def store_nodes(
     load: Workload, replicas: Replicas, measured: Measurements, prices: Prices
 ) -> Nodes:
-    """Cassandra, with as many copies as the required availability takes.
+    """Sizes Cassandra, with enough replicas to meet the availability target.
 
-    Each node of a quorum is taken to do the whole work of a read, and each copy that of a write.
+    Assumes that each quorum member bears the full cost of a read, and each replica the full cost of
+    a write.
     """
     node, number = prices.nodes["cassandra"], copies(load.node_availability, load.availability)
     read_us = load.predictions_per_s * replicas.reads.store.server_us * (number // 2 + 1)
-    written_us = load.events_per_s * measured["online-store.cassandra_cell_written_server_cpu_us"]
-    cpus = (read_us + written_us * number) / 1e6
+    write_us = load.events_per_s * measured["online-store.cassandra_cell_written_server_cpu_us"]
+    cpus = (read_us + write_us * number) / 1e6
     # The benchmark measured five aggregations; more take more in proportion.
-    more = max(1.0, load.features / load.views / _AGGREGATIONS)
-    entity_bytes = measured["stream.online_bytes_per_key"] * more
+    scale = max(1.0, load.features / load.views / _AGGREGATIONS)
+    entity_bytes = measured["stream.online_bytes_per_key"] * scale
     size = load.entities * load.views * entity_bytes * _VERSIONS * number
     needed = {"CPU": cpus / SHARE / node.cpus, "disk": size / _disk(node)}
     return _nodes("cassandra", needed | {f"{number} copies": number}, cpus, size)
 
 
 def log_nodes(load: Workload, prices: Prices) -> Nodes:
-    """Kafka for the event log, by its disks; what its brokers compute was not measured."""
+    """Sizes Kafka by disk space. Broker CPU usage was not measured."""
     number = copies(load.node_availability, load.availability)
     size = load.events_per_s * load.event_bytes * load.retention_days * DAY_S * number
     needed = {"disk": size / _disk(prices.nodes["kafka"]), f"{number} copies": number}
@@ -116,7 +117,7 @@ def log_nodes(load: Workload, prices: Prices) -> Nodes:
 
 
 def _nodes(kind: Kind, needed: Mapping[str, float], cpus: float, size: float) -> Nodes:
-    """As many nodes as the resource takes that needs most of them."""
+    """Sizes a node group by its most constrained resource."""
     reason = max(needed, key=lambda name: needed[name])
     return Nodes(kind, max(1, math.ceil(needed[reason])), 0, cpus, size, reason)
 
@@ -126,7 +127,7 @@ def _disk(node: NodeType) -> float:
 
 
 def up(nodes: int, needed: int, each: float) -> float:
-    """The share of time in which at least ``needed`` nodes are up, if they fail independently."""
+    """Returns the probability that at least ``needed`` independently failing nodes are up."""
     if each >= 1:
         return 1.0
     down, chosen = math.log1p(-each), math.lgamma(nodes + 1)
@@ -139,17 +140,17 @@ def up(nodes: int, needed: int, each: float) -> float:
     )  # fmt: skip
 
 
-def spares(needed: int, each: float, availability: float) -> int:
-    """The fewest additional nodes with which enough of them are up for that share of time."""
-    more = 0
-    while up(needed + more, needed, each) < availability:
-        more += 1
-    return more
+def spares(needed: int, uptime: float, availability: float) -> int:
+    """Returns the minimum number of spare nodes that meets the availability target."""
+    count = 0
+    while up(needed + count, needed, uptime) < availability:
+        count += 1
+    return count
 
 
-def copies(each: float, availability: float) -> int:
-    """The fewest copies, an odd number from three on, with a quorum up for that share of time."""
+def copies(uptime: float, availability: float) -> int:
+    """Returns the smallest odd replication factor (3 or more) that meets the target."""
     number = 3
-    while up(number, number // 2 + 1, each) < availability:
+    while up(number, number // 2 + 1, uptime) < availability:
         number += 2
     return number

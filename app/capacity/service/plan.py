@@ -29,7 +29,7 @@ _SPLIT = "Split the models over several installations."
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """A part that there is only once, how far the load fills it (1: completely), and what to do."""
+    """A potential bottleneck, its utilization (1 is saturated) and the remedy."""
 
     part: str
     load: float
@@ -39,10 +39,10 @@ class Limit:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What a load takes, what it costs in a month, and what breaks first.
+    """A workload's required resources, monthly costs and bottlenecks.
 
-    ``storage_bytes`` are those of events and logged predictions in the lake by the end of the
-    retention. A price that is not known is None.
+    ``storage_bytes`` is the size of events and logged predictions in the lake at the end of the
+    retention period. Unknown prices are None.
     """
 
     replicas: Replicas
@@ -55,14 +55,14 @@ class Plan:
 
     @property
     def total(self) -> float | None:
-        """All costs of a month, if all are known."""
+        """The total monthly cost, or None if any price is unknown."""
         costs = [*self.monthly, self.storage_monthly if self.storage_bytes else 0.0]
-        known = [cost for cost in costs if cost is not None]
-        return sum(known) if len(known) == len(costs) else None
+        known_costs = [cost for cost in costs if cost is not None]
+        return sum(known_costs) if len(known_costs) == len(costs) else None
 
 
 def make_plan(load: Workload, measured: Measurements, prices: Prices, settings: Settings) -> Plan:
-    """Plans for the busiest time: everything is busy for at most 60 % of it."""
+    """Plans capacity for peak load, at no more than 60% utilization."""
     popularity = Popularity.zipf(load.entities, load.exponent)
     replicas = plan_replicas(load, popularity, measured, settings.serving.model_bytes)
     serving = serving_nodes(load, replicas, measured, prices, settings.ray.object_store_bytes)
@@ -74,15 +74,17 @@ def make_plan(load: Workload, measured: Measurements, prices: Prices, settings: 
         *([log_nodes(load, prices)] if load.events_per_s else []),
     ]
     cpu_hour = settings.training.cpu_hour_price
-    logged = load.predictions_per_s * load.log_rate * measured["writers.prediction_bytes"]
-    stored = (logged + load.events_per_s * load.event_bytes) * load.retention_days * DAY_S
+    log_bytes_per_s = load.predictions_per_s * load.log_rate * measured["writers.prediction_bytes"]
+    storage_bytes = (
+        (log_bytes_per_s + load.events_per_s * load.event_bytes) * load.retention_days * DAY_S
+    )
     price = prices.storage_gb_month
     return Plan(
         replicas=replicas,
         nodes=nodes,
         monthly=[prices.monthly(each.kind, each.number, cpu_hour) for each in nodes],
-        storage_bytes=stored,
-        storage_monthly=None if price is None else stored / GB * price,
+        storage_bytes=storage_bytes,
+        storage_monthly=None if price is None else storage_bytes / GB * price,
         limits=_limits(load, replicas, serving.number, measured, settings.serving),
         measured=sorted(measured.used.values(), key=lambda figure: figure.name),
     )
@@ -95,7 +97,7 @@ def _limits(
     measured: Measurements,
     settings: ServingSettings,
 ) -> list[Limit]:
-    """All limits, the first to be reached first."""
+    """Returns the bottlenecks, highest utilization first."""
     rate, ports = load.predictions_per_s, settings.last_replica_port - settings.first_replica_port
     logged = rate * load.log_rate * measured["writers.prediction_cpu_us"] / 1e6
     limits = [
@@ -110,17 +112,17 @@ def _limits(
         ),
         Limit(
             "the shared cache", rate * replicas.reads.cache.server_us / 1e6,
-            "a Redis uses one core", "Let online.cache_redis_url name a Redis Cluster.",
+            "Redis uses one core", "Point online.cache_redis_url to a Redis Cluster.",
         ),
         Limit(
             "the ports of replicas", replicas.number / (ports + 1),
-            "each replica takes one from serving.first_replica_port on",
+            "each replica needs a port, starting at serving.first_replica_port",
             "Set serving.last_replica_port.",
         ),
         Limit(
             "HAProxy's health checks",
             replicas.number * measured["serving.haproxy_cpu_us_per_prediction"] / 1e6,
-            "that of each node checks all replicas once a second, at the cost of a prediction",
+            "each node checks every replica once a second; a check costs as much as a prediction",
             _SPLIT,
         ),
         Limit(
@@ -132,6 +134,6 @@ def _limits(
 
 
 def _short(number: float) -> str:
-    """Rounded down to two digits."""
+    """Formats a number, rounded down to two significant digits."""
     unit = 10.0 ** (floor(log10(number)) - 1)
     return f"{floor(number / unit) * unit:.2g}"

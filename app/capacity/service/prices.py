@@ -16,14 +16,14 @@ from tondo.features.values.yaml_text import read_yaml_text
 
 _DEFAULTS = CONFIGS / "capacity" / "nodes.yaml"
 _HOURS_A_MONTH = 730
-_HINT = "Write it like this: nodes: {serving: {cpus: 16, memory_gb: 32, hour: 0.8}}"
+_HINT = "Use this format: nodes: {serving: {cpus: 16, memory_gb: 32, hour: 0.8}}"
 Kind = Literal["head", "serving", "redis", "cassandra", "kafka"]
 _Size = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 _Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
 
 class NodeType(BaseModel):
-    """A node: its size, and what an hour of it costs if that is known."""
+    """A node's size and, if known, its hourly price."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
@@ -43,9 +43,9 @@ class Prices(BaseModel):
     nodes: Mapping[Kind, NodeType]
 
     def monthly(self, kind: Kind, number: int, cpu_hour: float) -> float | None:
-        """What so many nodes cost in a month; ``cpu_hour`` is used if their price is not known.
+        """Returns the monthly cost of ``number`` nodes, or None if it is unknown.
 
-        None if neither is.
+        Falls back to the ``cpu_hour`` price if the node type has no price.
         """
         node = self.nodes[kind]
         hour = node.hour if node.hour is not None else node.cpus * cpu_hour or None
@@ -53,23 +53,23 @@ class Prices(BaseModel):
 
 
 def load_prices(file: Path | None = None) -> Prices:
-    """The default table, with what the user's file has in its place. Raises BadInput."""
+    """Loads the default prices, with overrides from ``file``. Raises BadInput."""
     table = _read(_DEFAULTS)
     if file is not None:
-        users, defaults = _read(file), table["nodes"]
-        nodes = users.pop("nodes", None) or {}
+        overrides, defaults = _read(file), table["nodes"]
+        nodes = overrides.pop("nodes", None) or {}
         if not isinstance(nodes, dict):
-            raise BadInput(f"{file}: nodes is not a table", _HINT)
+            raise BadInput(f"{file}: nodes must be a mapping", _HINT)
         for kind, node in nodes.items():
             is_part = isinstance(node, dict) and isinstance(defaults.get(kind), dict)
             defaults[kind] = {**defaults[kind], **node} if is_part else node
-        table |= users
+        table |= overrides
     try:
         return validated(Prices, table)
     except ValidationError as error:
-        first = error.errors()[0]
-        place = ".".join(str(part) for part in first["loc"] if part != "[key]")
-        raise BadInput(f"{file or _DEFAULTS}: {place}: {first['msg']}", _HINT) from None
+        detail = error.errors()[0]
+        field_path = ".".join(str(part) for part in detail["loc"] if part != "[key]")
+        raise BadInput(f"{file or _DEFAULTS}: {field_path}: {detail['msg']}", _HINT) from None
 
 
 def _read(file: Path) -> dict[str, Any]:

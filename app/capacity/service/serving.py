@@ -1,4 +1,4 @@
-"""The replicas that a load takes, and how often they read from servers."""
+"""Estimates the replicas that a workload needs, and their cache and store reads."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import SHARE
 
 FEATURES, VIEWS = 28, 5
-"""What the model of the serving benchmark reads for each prediction."""
+"""The number of features and views per prediction in the serving benchmark."""
 REPLICA_CACHE_S, SHARED_CACHE_S = 60.0, 300.0
 """The defaults of ``online.cache_s`` and ``online.shared_cache_s``."""
 _FEW, _MANY = 1, 5
-"""The views of a request in the benchmarks of servers."""
+"""The number of views per request in the online store benchmarks."""
 _ROUNDS = 100
 
 
 @dataclass(frozen=True, slots=True)
 class Tier:
-    """A server that is read: by which share of the predictions, and the CPU µs for each of them.
+    """The read load on a cache or store, with CPU time (µs) per prediction.
 
-    ``missing`` is the share of entities that no tier before it had.
+    ``read_by`` is the fraction of predictions that reach this tier, and ``missing`` is the fraction
+    of entities that all earlier tiers missed.
     """
 
     missing: float
@@ -34,7 +35,7 @@ class Tier:
 
 @dataclass(frozen=True, slots=True)
 class Reads:
-    """The features of a prediction on their way through the shared cache and the store."""
+    """The read load on the shared cache and the online store."""
 
     cache: Tier
     store: Tier
@@ -52,17 +53,17 @@ class Replicas:
 def plan_replicas(
     load: Workload, popularity: Popularity, measured: Measurements, model_bytes: int
 ) -> Replicas:
-    """The fewest that are busy for no more than 60 % of the time, as the autoscaler wants.
+    """Finds the fewest replicas that meet the autoscaler's 60% utilization target.
 
-    More replicas find less in their own caches, because each sees fewer requests, so the number is
-    raised until it suffices. Each has ``model_bytes`` of memory for models.
+    Adding replicas lowers each local cache's hit rate, so the count is raised until it converges.
+    Each replica has ``model_bytes`` of memory for models.
     """
-    least = max(1, math.ceil(load.models * load.model_bytes / model_bytes))
-    base, number = _answering_us(load, measured), least
+    min_replicas = max(1, math.ceil(load.models * load.model_bytes / model_bytes))
+    base, number = _answering_us(load, measured), min_replicas
     for _ in range(_ROUNDS):
         reads = plan_reads(load, popularity, measured, number)
         cpu_us = base + reads.cache.client_us + reads.store.client_us
-        needed = max(least, math.ceil(load.predictions_per_s * cpu_us / 1e6 / SHARE))
+        needed = max(min_replicas, math.ceil(load.predictions_per_s * cpu_us / 1e6 / SHARE))
         if needed <= number:
             break
         number = needed
@@ -85,24 +86,24 @@ def _answering_us(load: Workload, measured: Measurements) -> float:
 def plan_reads(
     load: Workload, popularity: Popularity, measured: Measurements, replicas: float
 ) -> Reads:
-    """What reaches the shared cache and the store if so many replicas answer."""
-    rate, together = load.predictions_per_s, load.hit_rate
-    if together is None:
-        together = popularity.hit_rate(rate, SHARED_CACHE_S)
-    alone = min(together, popularity.hit_rate(rate / replicas, REPLICA_CACHE_S))
+    """Estimates shared cache and store reads for the given number of replicas."""
+    rate, total_hit_rate = load.predictions_per_s, load.hit_rate
+    if total_hit_rate is None:
+        total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_S)
+    local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_S))
     return Reads(
-        cache=_tier("online-store.redis_cache", load.views, 1 - alone, measured),
-        store=_tier("online-store.cassandra", load.views, 1 - together, measured),
+        cache=_tier("online-store.redis_cache", load.views, 1 - local_hit_rate, measured),
+        store=_tier("online-store.cassandra", load.views, 1 - total_hit_rate, measured),
     )
 
 
 def _tier(name: str, views: int, missing: float, measured: Measurements) -> Tier:
-    """The cost grows in a line with the views that are read; entities are missing independently."""
+    """Estimates a tier's load, assuming independent misses and a linear cost per view."""
     read_by = 1 - (1 - missing) ** views
 
     def cost(side: str) -> float:
         few, many = (measured[f"{name}_{size}_{side}_cpu_us"] for size in ("1_view", "5_views"))
-        each = max(0.0, (many - few) / (_MANY - _FEW))
-        return max(0.0, few - each) * read_by + each * views * missing
+        per_view_us = max(0.0, (many - few) / (_MANY - _FEW))
+        return max(0.0, few - per_view_us) * read_by + per_view_us * views * missing
 
     return Tier(missing, read_by, cost("client"), cost("server"))

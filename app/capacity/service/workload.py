@@ -7,14 +7,13 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """What a platform has to do at its busiest.
+    """The peak load that the platform must handle.
 
-    ``features`` are read for each prediction, from so many ``views``. ``entities`` have values in
-    each view, and are asked for by Zipf's law with this ``exponent``. ``hit_rate`` is the share of
-    reads that never reach the store; None: what caches of unlimited size would give. A model takes
-    ``model_bytes`` of memory. ``log_rate`` is the share of predictions that are logged.
-    ``availability`` is the wanted share of time with enough nodes, ``node_availability`` that of
-    one node.
+    Each prediction reads ``features`` features from ``views`` views. Each view holds ``entities``
+    entities, whose popularity follows Zipf's law with ``exponent``. ``hit_rate`` is the fraction of
+    reads served from caches; None estimates it for unbounded caches. ``model_bytes`` is the memory
+    per model, and ``log_rate`` is the fraction of predictions logged. ``availability`` is the
+    cluster's target uptime, and ``node_availability`` is the uptime of one node.
     """
 
     predictions_per_s: float
