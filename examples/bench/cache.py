@@ -30,7 +30,7 @@ from tondo.features.values.keys import key_bytes
 SEED = 11
 ENTITIES, EXPONENT = 50_000, 1.1
 REQUESTS = {100: 150_000, 500: 150_000, 2_000: 600_000, 10_000: 150_000}
-"""Requests by rate per second; with more of them, the result is closer to the theory."""
+"""The number of requests to send at each rate (per second). More requests reduce noise."""
 L1_US, SHARED_US = 60 * SECOND, 300 * SECOND
 _START = 1_000_000 * SECOND
 _MOMENT_US = SECOND // 5
@@ -41,7 +41,7 @@ Array = np.ndarray[Any, Any]
 
 
 class CountingStore(MemoryStore):
-    """Counts its reads."""
+    """An in-memory store that counts reads."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -76,13 +76,13 @@ class ReadPath:
         return CachedReads(below, tier, self.clock, name=name, life_us=SHARED_US)
 
     def read(self, replica: int, entity: int) -> tuple[str, int]:
-        """Sends one request; returns the tier that answered and the answer's age (µs)."""
+        """Sends one request; returns the tier that served it and the value's age (µs)."""
         (served,) = self.replicas[replica].read([{"entity": entity}], [self.clock.now()])
         return served.tiers["seen"]
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Measures all rates; ``size`` is the number of requests at each of them."""
+    """Measures the hit rate at each request rate, with ``size`` requests per rate."""
     shares, hits, expected, oldest = _shares(), dict[int, float](), dict[int, float](), 0
     requests = {
         rate: checked_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
@@ -109,14 +109,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def _shares() -> Array:
-    """The share of each entity in all requests, by Zipf's law."""
+    """Returns each entity's fraction of the requests under Zipf's law."""
     weights = np.arange(1, ENTITIES + 1) ** -EXPONENT
     shares: Array = weights / weights.sum()
     return shares
 
 
 def _hit_rate(shares: Array, rate: int, requests: int) -> tuple[float, int]:
-    """The share of requests that did not reach the store, and the age of the oldest answer (µs)."""
+    """Returns the cache hit rate and the age of the oldest value served (µs)."""
     random, path = np.random.default_rng([SEED, rate]), ReadPath()
     _fill(path, random, shares, rate)
     path.store.reads = 0
@@ -130,11 +130,11 @@ def _hit_rate(shares: Array, rate: int, requests: int) -> tuple[float, int]:
 
 
 def _fill(path: ReadPath, random: np.random.Generator, shares: Array, rate: int) -> None:
-    """Fills the caches as after a long time, with a random age for each cached entity."""
-    lives = np.array([shared_life(SHARED_US, key) for key in path.keys])
-    is_in = random.random(ENTITIES) < kept(shares * rate, lives / SECOND)
-    ages = (random.random(ENTITIES) * lives / _MOMENT_US).astype(np.int64) * _MOMENT_US
+    """Warms the caches to their steady state, with a random age for each entry."""
+    ttls = np.array([shared_life(SHARED_US, key) for key in path.keys])
+    is_cached = random.random(ENTITIES) < kept(shares * rate, ttls / SECOND)
+    ages = (random.random(ENTITIES) * ttls / _MOMENT_US).astype(np.int64) * _MOMENT_US
     for age in np.unique(ages)[::-1].tolist():
         path.clock.set(_START - age)
-        rows = [{"entity": entity} for entity in np.flatnonzero((ages == age) & is_in).tolist()]
+        rows = [{"entity": entity} for entity in np.flatnonzero((ages == age) & is_cached).tolist()]
         path.replicas[age // _MOMENT_US % 2].read(rows, [path.clock.now()] * len(rows))

@@ -26,7 +26,7 @@ def bench(
         bool,
         typer.Option(
             "--profile",
-            help="Say what a prediction spends CPU time on. Only for serving; needs py-spy.",
+            help="Profile prediction CPU time (serving benchmark only; requires py-spy).",
         ),
     ] = False,
 ) -> None:
@@ -38,19 +38,19 @@ def bench(
 
 def _profiled(name: str | None) -> dict[str, Any]:
     if name != "serving":
-        raise BadInput("only serving has a profile", "Run: tondo bench serving --profile")
+        raise BadInput("only serving supports --profile", "Run: tondo bench serving --profile")
     from tondo.examples.bench.serving import run_profile
 
-    found = run_profile(platform())
-    say(as_json(found))
-    return found
+    result = run_profile(platform())
+    say(as_json(result))
+    return result
 
 
 def _measured(name: str | None, size: int | None) -> Iterator[dict[str, Any]]:
     from tondo.examples.bench.registry import BASELINES, baseline, run_bench
 
-    for each in [name] if name else BASELINES:
-        note(f"bench {each}: baseline {baseline(each)}")
-        found = run_bench(platform(), each, size)
-        say(as_json(found))
-        yield found
+    for benchmark in [name] if name else BASELINES:
+        note(f"bench {benchmark}: baseline {baseline(benchmark)}")
+        result = run_bench(platform(), benchmark, size)
+        say(as_json(result))
+        yield result

@@ -1,6 +1,6 @@
-"""Opens the console's pages of a platform with thousands of models and features.
+"""Measures console page load times with thousands of models and features.
 
-The pages come from the control API in a process of its own, as on a cluster, but without Ray. They
+The pages come from the control API in a separate process, as on a cluster, but without Ray. They
 are also painted by a browser, if Playwright and Chromium are installed. If a platform with the
 flights example runs, the CPU time of its predictions is measured with and without viewers.
 """
@@ -58,7 +58,7 @@ _TURNS, _VIEWERS, _EVERY_S = 3, 5, 5.0
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Measures every page with ``size`` models, and with one; there are four features for each."""
+    """Measures every page with ``size`` models and with one, at four features per model."""
     models = checked_size(size, MODELS, 1, "models")
     times = max(_LEAST, _TIMES * models // MODELS)
     full, small = (_measured(count, times) for count in (models, 1))
@@ -86,7 +86,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def fill(platform: Platform, models: int) -> None:
-    """Creates models with a version and a deployment each, and four features for each."""
+    """Creates models, each with a version, a deployment and four features."""
     with platform.catalog_writer("bench console") as catalog:
         catalog.write([Put(resource, 0) for resource in _resources(models)], "bench")
     with platform.gallery_writer("bench console") as gallery:
@@ -111,9 +111,9 @@ def _resources(models: int) -> Iterator[Resource]:
         service = FeatureService(f"service_{number}", [view])
         yield from (of_definition(view), of_definition(service))
     for number in range(models):
-        name, about = f"bench.model_{number}", {"owner": "bench", "project": "bench"}
-        yield make("ModelFamily", name, {"service": f"service_{number % views}"}, **about)
-        yield make("Deployment", name, {"family": name}, **about)
+        name, metadata = f"bench.model_{number}", {"owner": "bench", "project": "bench"}
+        yield make("ModelFamily", name, {"service": f"service_{number % views}"}, **metadata)
+        yield make("Deployment", name, {"family": name}, **metadata)
 
 
 def _measured(models: int, times: int) -> Json:
@@ -134,16 +134,16 @@ def _client(url: str, key: str) -> httpx.Client:
 
 
 def _timed(client: httpx.Client, path: str, server: psutil.Process, times: int) -> Json:
-    """How long the whole page takes to arrive, after a first time that fills caches.
+    """Measures a page's response time, after one request to warm the caches.
 
     Other load on the machine hardly affects the server's CPU time.
     """
     client.get(f"{_HOME}{path}").raise_for_status()
     times_ms, before = [], cpu_s([server])
     for _ in range(times):
-        began = time.perf_counter()
+        started = time.perf_counter()
         client.get(f"{_HOME}{path}").raise_for_status()
-        times_ms.append(1_000 * (time.perf_counter() - began))
+        times_ms.append(1_000 * (time.perf_counter() - started))
     return {
         "median_ms": round(float(np.median(times_ms)), 1),
         "p95_ms": round(float(np.quantile(times_ms, 0.95)), 1),
@@ -152,7 +152,7 @@ def _timed(client: httpx.Client, path: str, server: psutil.Process, times: int) 
 
 
 def _painted(url: str, key: str, times: int) -> Json | None:
-    """The median time until a browser has painted each page, from the click on."""
+    """Returns each page's median time to first paint, or None without a browser."""
     chromium = shutil.which("chromium")
     if chromium is None or importlib.util.find_spec("playwright") is None:
         return None
@@ -176,46 +176,46 @@ def _painted(url: str, key: str, times: int) -> Json | None:
 
 @contextmanager
 def _served(platform: Platform) -> Iterator[tuple[str, psutil.Process]]:
-    """The control API in a process of its own, with its address."""
-    with socket.create_server((HOST, 0)) as listening:
+    """Runs the control API in a separate process; yields its URL and the process."""
+    with socket.create_server((HOST, 0)) as listener:
         # A fresh interpreter, so that its memory is that of a server alone.
         process = multiprocessing.get_context("spawn").Process(
-            target=_serve, args=(platform.home.root, listening), daemon=True
+            target=_serve, args=(platform.home.root, listener), daemon=True
         )
         process.start()
         try:
-            yield f"http://{HOST}:{listening.getsockname()[1]}", psutil.Process(process.pid)
+            yield f"http://{HOST}:{listener.getsockname()[1]}", psutil.Process(process.pid)
         finally:
             process.terminate()
             process.join()
 
 
-def _serve(home: Path, listening: socket.socket) -> None:
+def _serve(home: Path, listener: socket.socket) -> None:
     import uvicorn
 
     from tondo.app.api.application import build_app
 
     server = uvicorn.Server(uvicorn.Config(build_app(platform_at(home)), log_level="warning"))
-    server.run(sockets=[listening])
+    server.run(sockets=[listener])
 
 
 def _cost_of_viewers(platform: Platform, cluster: Cluster) -> Json:
-    """The CPU time of a prediction with and without viewers of the home page, in turns."""
+    """Measures CPU time per prediction, alternating with and without console users."""
     target, groups = deployed_target(platform), serving_processes(cluster)
     times_us: dict[bool, list[float]] = {False: [], True: []}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         client = build_client(Path(folder))
         for has_viewers in (False, True) * _TURNS:
             with _viewers(cluster.http, target.key) if has_viewers else nullcontext():
-                spent = cost(lambda: open_loop(client, target, _LOAD), groups)
-            times_us[has_viewers].append(sum(spent.us_per_answer(group) for group in groups))
-    alone, seen = (round(float(np.median(times)), 1) for times in times_us.values())
-    return {"alone_us": alone, "with_viewers_us": seen, "ratio": round(seen / alone, 3)}
+                usage = cost(lambda: open_loop(client, target, _LOAD), groups)
+            times_us[has_viewers].append(sum(usage.us_per_answer(group) for group in groups))
+    alone, viewers_us = (round(float(np.median(times)), 1) for times in times_us.values())
+    return {"alone_us": alone, "with_viewers_us": viewers_us, "ratio": round(viewers_us / alone, 3)}
 
 
 @contextmanager
 def _viewers(url: str, key: str) -> Iterator[None]:
-    """People with the home page open, which loads itself again every few seconds."""
+    """Simulates users on the home page, which refreshes every few seconds."""
     stop = threading.Event()
 
     def view() -> None:

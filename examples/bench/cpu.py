@@ -22,7 +22,7 @@ class Cost:
     cpu_s: Mapping[str, float]
 
     def us_per_answer(self, group: str) -> float:
-        """The CPU microseconds of a group per request."""
+        """Returns a process group's CPU time per request, in microseconds."""
         requests: int = self.measured["requests"]
         return round(1e6 * self.cpu_s[group] / max(1, requests), 1)
 
@@ -35,7 +35,7 @@ def cost(load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
 
 
 def cpu_s(group: Group) -> float:
-    """The CPU seconds of processes since their start."""
+    """Returns the total CPU seconds that the processes have used."""
     times = [process.cpu_times() for process in group]
     return sum(each.user + each.system for each in times)
 
@@ -46,12 +46,12 @@ def serving_processes(cluster: Cluster) -> dict[str, Group]:
     proxies = [process for process in processes if process.name() == "haproxy"]
     return {
         "replicas": replicas_of(processes),
-        # After a change of its routes, the one before goes on only until its requests are answered.
+        # Use the newest process: after a reload, the old one only drains its requests.
         "haproxy": sorted(proxies, key=psutil.Process.create_time)[-1:],
     }
 
 
 def replicas_of(processes: Group, application: str = "") -> Group:
-    """Those that are replicas of Ray Serve, of all applications or of one."""
+    """Returns the Ray Serve replica processes, optionally for one application."""
     title = f"ray::ServeReplica:{application}"
     return [process for process in processes if "".join(process.cmdline()[:1]).startswith(title)]

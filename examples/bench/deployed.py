@@ -1,4 +1,4 @@
-"""The example's deployed model: requests for it, and how soon its versions replace each other."""
+"""Builds requests for the deployed example model and times its rollouts and rollbacks."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ACTOR = "tondo bench gallery"
 
 
 def running_cluster(platform: Platform) -> Cluster:
-    """The cluster of the platform. Raises Unavailable if it is down."""
+    """Returns the platform's cluster. Raises Unavailable if it is down."""
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable("serving needs the platform and a deployed model", "Run tondo demo.")
@@ -34,7 +34,7 @@ def running_cluster(platform: Platform) -> Cluster:
 
 
 def deployed_target(platform: Platform) -> Target:
-    """The address of the model, with 256 requests."""
+    """Returns a load test target for the deployed model, with 256 request bodies."""
     key = platform.home.operator_key
     return Target(
         f"{running_cluster(platform).http}{_PATH}",
@@ -44,23 +44,23 @@ def deployed_target(platform: Platform) -> Target:
 
 
 def next_requests(platform: Platform, count: int) -> list[Body]:
-    """Requests for the next flights. Raises the service's error if it cannot answer."""
+    """Returns requests for the next flights. Propagates prediction service errors."""
     stage = Stage(platform, 1, lambda what, done, total: None)
     period = next_period(stage)
     (request,) = first_requests(stage, period, 1, period.start)
-    answer = ask_service(platform, f"{_PATH}?explain=1", request)
+    response = ask_service(platform, f"{_PATH}?explain=1", request)
     # Features as of a time before the online version's cut would all be errors.
-    positions = [view["position"] for row in answer["provenance"] for view in row.values()]
+    positions = [view["position"] for row in response["provenance"] for view in row.values()]
     cuts = [position["cut"] for position in positions if position]
     return first_requests(stage, period, count, max([period.start, *cuts]))
 
 
 def switching(platform: Platform) -> Json:
-    """Promotes another version and takes it back, five times, while requests are answered.
+    """Promotes another version and rolls it back five times under load.
 
-    The times are the longest, in seconds, until ten answers in a row were of the right version;
-    the first deployment, for which the version is validated, is given apart. Raises Unavailable or
-    NotFound if no model is deployed, or if it has one version only.
+    Reports the longest time, in seconds, until ten consecutive responses came from the expected
+    version. The first deployment includes validation and is reported separately. Raises Unavailable
+    or NotFound if no model is deployed or it has only one version.
     """
     running_cluster(platform)
     with platform.gallery() as gallery:
@@ -71,7 +71,7 @@ def switching(platform: Platform) -> Json:
             if version.pruned_at is None and version.version != champion
         ]
     if not others:
-        raise NotFound(f"{FAMILY} has one version only", "Run tondo demo.")
+        raise NotFound(f"{FAMILY} has only one version", "Run tondo demo.")
     deploys, rollbacks = [], []
     with open_model(platform, FAMILY) as predict:
         traffic = Background(predict, next_requests(platform, 100), _PAUSE_S).start()
@@ -84,14 +84,14 @@ def switching(platform: Platform) -> Json:
                     _seconds(traffic, champion, lambda: order(platform, FAMILY, UNDO, _ACTOR))
                 )
         finally:
-            answers = traffic.stop()
+            stats = traffic.stop()
             _promote(platform, champion)
     return {
         "first_deploy_s": round(deploys[0], 2),
         "deploy_s": round(max(deploys[1:]), 2),
         "rollback_s": round(max(rollbacks), 2),
-        "requests_meanwhile": answers.requests,
-        "failed_requests": answers.failures,
+        "requests_meanwhile": stats.requests,
+        "failed_requests": stats.failures,
     }
 
 
@@ -100,12 +100,12 @@ def _promote(platform: Platform, version: int) -> None:
 
 
 def _seconds(traffic: Background, version: int, change: Callable[[], object]) -> float:
-    """How long it takes from a change until that version gives all answers."""
+    """Applies a change and returns the seconds until ``version`` serves all requests."""
     started = time.perf_counter()
     change()
     traffic.wait_for(version, _PATIENCE_S)
     seconds = time.perf_counter() - started
     if seconds >= _PATIENCE_S:
-        what = f"version {version} does not answer"
-        raise Unavailable(what, f"Run tondo why Deployment/{FAMILY}")
+        message = f"version {version} is not responding"
+        raise Unavailable(message, f"Run tondo why Deployment/{FAMILY}")
     return seconds

@@ -1,7 +1,7 @@
-"""Measures how often experiments and drift checks raise false alarms, and what they find.
+"""Measures the false alarm rate and power of experiments and drift checks.
 
-Both run beside the usual practice: a t-test that is repeated while the data come in, and the rule
-that a population stability index (PSI) above 0.1 is drift.
+The baselines are common practice: repeating a t-test as data arrives, and treating a population
+stability index (PSI) above 0.1 as drift.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tondo.serving.monitoring.drift import chi_square_quantile
 SEED = 17
 RUNS = 10_000
 UNITS, FIRST = 10_000, 100
-"""The units of each arm, and after how many the tests begin."""
+"""The number of units per arm, and the number at which testing starts."""
 ALPHA, DAYS, EFFECT = 0.05, 14, 0.1
 ROWS, SHIFTS = (100, 200, 1_000, 100_000), (0.0, 0.25, 0.5, 1.0)
 _TOGETHER = 100
@@ -40,11 +40,11 @@ METRICS: Mapping[str, Draw] = {
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs the benchmark with so many simulated experiments, 10,000 by default."""
+    """Runs ``size`` simulated experiments (default: 10,000)."""
     runs = checked_size(size, RUNS, 100, "experiments")
     random = np.random.default_rng(SEED)
-    alike = {name: false_alarms(random, draw, runs) for name, draw in METRICS.items()}
-    worst = {test: max(shares[test] for shares in alike.values()) for test in alike["normal"]}
+    alarms = {name: false_alarms(random, draw, runs) for name, draw in METRICS.items()}
+    worst = {test: max(rates[test] for rates in alarms.values()) for test in alarms["normal"]}
     return report(
         "experiments",
         seed=SEED,
@@ -53,7 +53,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "runs": runs,
             "units_per_arm": UNITS,
             "alpha": ALPHA,
-            "false_alarms": alike,
+            "false_alarms": alarms,
             "sound_assignments_called_broken": called_broken(np.random.default_rng(SEED), runs),
             "units_until_found": _until_found(random, min(runs, 500)),
             "drift": [drift(random, runs, *case) for case in itertools.product(SHIFTS, ROWS)],
@@ -64,10 +64,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str, float]:
-    """The share of experiments without an effect in which each test ever finds one."""
+    """Returns each test's false positive rate on experiments with no effect."""
     alarms = np.zeros(3)
-    for done in range(0, runs, _TOGETHER):
-        scores, units = _scores(random, draw, min(_TOGETHER, runs - done))
+    for start in range(0, runs, _TOGETHER):
+        scores, units = _scores(random, draw, min(_TOGETHER, runs - start))
         beyond = np.abs(scores) > _critical()
         valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
         alarms += [each.any(axis=1).sum() for each in (valid, beyond, beyond[:, _daily(beyond)])]
@@ -76,11 +76,11 @@ def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str
 
 
 def called_broken(random: np.random.Generator, runs: int) -> dict[str, float]:
-    """The share of experiments with two equal arms whose sample ratio ever looks broken."""
+    """Returns the fraction of evenly split experiments flagged for sample ratio mismatch."""
     limit, broken = chi_square_quantile(BROKEN_BELOW, 1), np.zeros(2)
     units = np.arange(1.0, 2 * UNITS + 1)
-    for done in range(0, runs, _TOGETHER):
-        first = random.integers(0, 2, (min(_TOGETHER, runs - done), len(units))).cumsum(axis=1)
+    for start in range(0, runs, _TOGETHER):
+        first = random.integers(0, 2, (min(_TOGETHER, runs - start), len(units))).cumsum(axis=1)
         beyond = ((2 * first - units) ** 2 / units > limit)[:, 2 * FIRST - 1 :]
         broken += [each.any(axis=1).sum() for each in (beyond, beyond[:, _daily(beyond)])]
     names = ("looked_at_every_unit", f"looked_on_{DAYS}_days")
@@ -88,7 +88,7 @@ def called_broken(random: np.random.Generator, runs: int) -> dict[str, float]:
 
 
 def drift(random: np.random.Generator, runs: int, shift: float, rows: int) -> dict[str, Any]:
-    """How often a normal column that moved by ``shift`` standard deviations counts as drifted."""
+    """Measures how often a shift of ``shift`` standard deviations is reported as drift."""
     edges = tuple(NormalDist().inv_cdf(k / _BINS) for k in range(1, _BINS))
     below = [0.0, *(NormalDist(shift).cdf(edge) for edge in edges), 1.0]
     before = random.multinomial(rows, [1 / _BINS] * _BINS, runs)
@@ -102,7 +102,7 @@ def drift(random: np.random.Generator, runs: int, shift: float, rows: int) -> di
 
 
 def _until_found(random: np.random.Generator, runs: int) -> dict[str, float]:
-    """The median units of each arm until an effect of 0.1 standard deviations is found.
+    """Returns the median units per arm to detect an effect of 0.1 standard deviations.
 
     The t-test needs a size that is planned for this effect (80 % power) and looks only once.
     """
@@ -116,14 +116,14 @@ def _until_found(random: np.random.Generator, runs: int) -> dict[str, float]:
 def _scores(
     random: np.random.Generator, draw: Draw, runs: int, effect: float = 0.0
 ) -> tuple[Floats, Floats]:
-    """The difference of two arms in standard errors after each pair of units, from the first test.
+    """Returns the z-score between two arms after each pair of units, once testing starts.
 
     Also returns the units of both arms together.
     """
     count = np.arange(1.0, UNITS + 1)
     means, variances = [], []
-    for plus in (0.0, effect):
-        values = draw(random, (runs, UNITS)) + plus
+    for shift in (0.0, effect):
+        values = draw(random, (runs, UNITS)) + shift
         mean = values.cumsum(axis=1) / count
         squares = (values**2).cumsum(axis=1) / count
         means.append(mean[:, FIRST - 1 :])
@@ -133,7 +133,7 @@ def _scores(
 
 
 def _daily(looks: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
-    """The looks of someone who looks once a day."""
+    """Returns the indexes of the checks made by someone who checks once a day."""
     return np.linspace(0, looks.shape[1] - 1, DAYS).astype(np.int64)
 
 

@@ -40,10 +40,10 @@ _WEATHER = ("temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "press
 
 @dataclass(frozen=True, slots=True)
 class _WindowedView:
-    """A view over windows: its keys, its events, and the columns for each width in hours.
+    """A windowed view: its keys, its events, and its columns by window size in hours.
 
-    The columns are a count, a mean, and the share above 15 minutes; those without a name are left
-    out.
+    The columns are a count, a mean, and the fraction of delays above 15 minutes. Unnamed columns
+    are omitted.
     """
 
     name: str
@@ -100,7 +100,7 @@ def join_flights() -> tuple[Json, float]:
 
 
 def _in_sql(tables: Mapping[str, pa.Table], spine: pa.Table) -> tuple[dict[str, pa.Array], float]:
-    """The columns as DuckDB computes them, and the seconds that it took."""
+    """Computes the features in DuckDB; returns the columns and the elapsed seconds."""
     columns: dict[str, pa.Array] = {}
     seconds = 0.0
     with duckdb.connect() as connection:
@@ -184,18 +184,18 @@ def _latest_sql(
     events: str, key: str, time: str, lag: int, ttl_h: int, columns: tuple[str, ...]
 ) -> str:
     """The last non-null value of each column, unless it is more than ``ttl_h`` hours old."""
-    q, shown, joins = "s.departed_at", ["s.n"], []
+    q, selects, joins = "s.departed_at", ["s.n"], []
     for name in columns:
         value = f"case when {q} - {name}_.t <= {ttl_h * _HOUR} then {name}_.x end"
         if name == "landed_at":
-            shown.append(f"({q} - {value}) / 1e6 / 60.0 as minutes_since_landing")
+            selects.append(f"({q} - {value}) / 1e6 / 60.0 as minutes_since_landing")
         else:
-            shown.append(f"{value} as {'last_delay' if name == 'arr_delay' else name}")
+            selects.append(f"{value} as {'last_delay' if name == 'arr_delay' else name}")
         side = f"(select {key}, {time} as t, max({name}) as x from {events} where {name} is not null group by all)"  # noqa: E501
         joins.append(
             f"asof left join {side} {name}_ on s.{key} = {name}_.{key} and {q} > {name}_.t + {lag}"
         )
-    return f"select {', '.join(shown)} from spine s {' '.join(joins)}"
+    return f"select {', '.join(selects)} from spine s {' '.join(joins)}"
 
 
 def _compare(plan: ServicePlan, joined: pa.Table, expected: Mapping[str, pa.Array]) -> int:

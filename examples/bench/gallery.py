@@ -1,6 +1,6 @@
-"""Fills the model registry with the versions of a large company, and searches them.
+"""Benchmarks model registry writes and searches at the scale of a large company.
 
-Creators work at the same time, through the commands of the control plane.
+Versions are created concurrently through the control plane's commands.
 """
 
 from __future__ import annotations
@@ -51,14 +51,14 @@ PAGE = 50
 _TEAMS, _TABLES, _LABELLED = 20, 25, 50
 _SEARCHES, _BARE, _MLFLOW_VERSIONS = 200, 1_000, 1_000
 _MLFLOW = Path(__file__).parent / "arms" / "mlflow_registry.py"
-_NO_MLFLOW = "not measured: bench.mlflow_python names no interpreter that has mlflow"
+_NO_MLFLOW = "not measured: set bench.mlflow_python to an interpreter with mlflow"
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Creates ``size`` versions at the same time, then searches them in every way.
+    """Creates ``size`` versions concurrently, then runs each kind of search.
 
-    If the settings name no interpreter with MLflow, the ratios to it are null. If the platform
-    serves the example's model, deployments and rollbacks are measured on it.
+    The MLflow ratios are null unless ``bench.mlflow_python`` is set. If the example model is being
+    served, its deployments and rollbacks are also timed.
     """
     versions = checked_size(size, VERSIONS, 1_000, "versions")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
@@ -106,10 +106,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def create_versions(catalog_at: Database, gallery_at: Database, versions: int) -> Json:
+def create_versions(catalog_db: Database, registry_db: Database, versions: int) -> Json:
     """Creates all versions through the commands of the control plane."""
     clock, families = SystemClock(), versions // PER_FAMILY
-    with Catalog(catalog_at, clock) as catalog, SqlGallery(gallery_at, clock) as gallery:
+    with Catalog(catalog_db, clock) as catalog, SqlGallery(registry_db, clock) as gallery:
         service = ControlService(catalog, gallery, dict)
 
         started = time.perf_counter()
@@ -126,7 +126,7 @@ def create_versions(catalog_at: Database, gallery_at: Database, versions: int) -
 
 
 def _create(service: ControlService, number: int, families: int) -> tuple[str, int] | None:
-    """The name of a new version, some of which get a label; None if that fails."""
+    """Creates and sometimes labels a version; returns (family, number), or None on failure."""
     try:
         created = service.ask("create_version", {"draft": to_data(_draft(number, families))})
         name = {"family": created["family"], "version": created["version"]}
@@ -139,22 +139,22 @@ def _create(service: ControlService, number: int, families: int) -> tuple[str, i
 
 
 def _draft(number: int, families: int) -> ModelVersion:
-    """A version with the metrics, parameters and lineage of a usual one."""
-    chance, family = random.Random(number), number % families
-    metrics = (Metric(name, chance.random()) for name in ("auc", "logloss", "accuracy", "recall"))
-    place = number // families
+    """Builds a version with typical metrics, parameters and lineage."""
+    rng, family = random.Random(number), number % families
+    metrics = (Metric(name, rng.random()) for name in ("auc", "logloss", "accuracy", "recall"))
+    parent = number // families
     lineage = Lineage(
         run_id=f"run-{number}",
-        code_digest=f"{chance.getrandbits(128):032x}",
-        parameters={"max_depth": chance.randint(3, 9), "eta": chance.random(), "rounds": 100},
+        code_digest=f"{rng.getrandbits(128):032x}",
+        parameters={"max_depth": rng.randint(3, 9), "eta": rng.random(), "rounds": 100},
         training_set=f"set-{number}",
-        snapshots={f"lake.table{family % _TABLES}": chance.getrandbits(62)},
+        snapshots={f"lake.table{family % _TABLES}": rng.getrandbits(62)},
         features={f"view{family % _TABLES}": f"{family:012x}"},
-        parents=(place,) if place else (),
+        parents=(parent,) if parent else (),
     )
     return ModelVersion(
         family=family_name(family),
-        digest=f"{chance.getrandbits(256):064x}",
+        digest=f"{rng.getrandbits(256):064x}",
         service=f"service{family % _TABLES}",
         metrics=tuple(metrics),
         primary_metric="auc",
@@ -166,12 +166,12 @@ def _draft(number: int, families: int) -> ModelVersion:
 
 
 def family_name(number: int) -> str:
-    """The name of a family, by its number."""
+    """Returns the name of the model family with this index."""
     return f"project{number % 100}.family{number}"
 
 
 def _bare(path: Path) -> float:
-    """Inserts per second into a table without anything else, each on disk before the next."""
+    """Measures inserts per second into a plain SQLite table, syncing after each insert."""
     content = bytes(2_000)
     with closing(sqlite3.connect(path, isolation_level=None)) as db:
         for setting in ("journal_mode = WAL", "synchronous = FULL"):
@@ -186,31 +186,31 @@ def _bare(path: Path) -> float:
 
 
 def _search(gallery: SqliteGallery, versions: int) -> dict[str, float]:
-    """The 99th percentile of the time for a page, in ms, for each kind of search.
+    """Returns the p99 latency (ms) of one result page for each kind of search.
 
-    The CPU time is given, too, since it hardly depends on the load of the machine.
+    Also reports CPU time, which is less sensitive to other load on the machine.
     """
-    families, chance = versions // PER_FAMILY, random.Random(SEED)
+    families, rng = versions // PER_FAMILY, random.Random(SEED)
 
     def having(name: str, value: str) -> Search:
         return Search((Condition(name, "=", value),), limit=PAGE)
 
     def family() -> str:
-        return family_name(chance.randrange(families))
+        return family_name(rng.randrange(families))
 
     def above() -> Condition:
-        return Condition("auc", ">", chance.uniform(0, 0.95))
+        return Condition("auc", ">", rng.uniform(0, 0.95))
 
     kinds: dict[str, Callable[[], Search]] = {
-        "page": lambda: Search(limit=PAGE, after=(family(), chance.randint(2, PER_FAMILY))),
+        "page": lambda: Search(limit=PAGE, after=(family(), rng.randint(2, PER_FAMILY))),
         "family": lambda: having("family", family()),
-        "label": lambda: having("team", f"team{chance.randrange(_TEAMS)}"),
+        "label": lambda: having("team", f"team{rng.randrange(_TEAMS)}"),
         "metric": lambda: Search((above(),), "auc", limit=PAGE),
         "newest_by_metric": lambda: Search((above(),), limit=PAGE),
-        "table": lambda: having("table", f"lake.table{chance.randrange(_TABLES)}"),
-        "fingerprint": lambda: having("fingerprint", f"{chance.randrange(families):012x}"),
-        "run": lambda: having("run", f"run-{chance.randrange(versions)}"),
-        "parent": lambda: having("parent", f"{family()}:{chance.randint(1, PER_FAMILY - 1)}"),
+        "table": lambda: having("table", f"lake.table{rng.randrange(_TABLES)}"),
+        "fingerprint": lambda: having("fingerprint", f"{rng.randrange(families):012x}"),
+        "run": lambda: having("run", f"run-{rng.randrange(versions)}"),
+        "parent": lambda: having("parent", f"{family()}:{rng.randint(1, PER_FAMILY - 1)}"),
     }
     times_ms: dict[str, float] = {}
     for name, search in kinds.items():
@@ -220,15 +220,15 @@ def _search(gallery: SqliteGallery, versions: int) -> dict[str, float]:
 
 
 def _timed(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
-    """The seconds that a search takes, and those for which it computes."""
-    started, computed = time.perf_counter(), time.thread_time()
+    """Returns a search's wall-clock time and CPU time, in seconds."""
+    started, cpu_started = time.perf_counter(), time.thread_time()
     if not gallery.search(search):
-        raise AssertionError(f"nothing was found by {search}")
-    return time.perf_counter() - started, time.thread_time() - computed
+        raise AssertionError(f"no results for {search}")
+    return time.perf_counter() - started, time.thread_time() - cpu_started
 
 
 class _TimedWorld(MemoryWorld):
-    """Replicas in memory that note when they got their models."""
+    """In-memory replicas that record when they loaded their models."""
 
     loaded_at = 0.0
 
@@ -239,9 +239,9 @@ class _TimedWorld(MemoryWorld):
 
 
 def _resynchronisation_s(folder: Path, deployments: int) -> float:
-    """The seconds of the control loop from a restart of all replicas until they have all models.
+    """Returns the seconds needed to restore all models after every replica restarts.
 
-    The replicas are in memory and load at once, so this is the time of the loop alone.
+    The in-memory replicas load instantly, so this measures only the control loop.
     """
     clock, world = SystemClock(), _TimedWorld()
     artifacts, package = LocalArtifacts(folder / "artifacts"), folder / "package"

@@ -33,7 +33,7 @@ _ROUNDS = 5
 _SECONDS = 10.0
 _SPREAD_S = 0.2
 _CHAT = "/chat/completions"
-_NO_LITELLM = "not measured: bench.litellm_python names no interpreter that has litellm[proxy]"
+_NO_LITELLM = "not measured: set bench.litellm_python to an interpreter with litellm[proxy]"
 _TEXT = "Please tell me about the weather in Paris in spring, and what one should wear in April."
 _MESSAGES = [
     {"role": "system", "content": "You are a helpful assistant that answers briefly."},
@@ -49,7 +49,7 @@ class Arm:
     processes: Group = ()
 
     def target(self, model: str = "m", *, stream: bool = False) -> Target:
-        """A request for a complete answer, or for a stream."""
+        """Returns a load test target for a chat completion, optionally streamed."""
         request = {"model": model, "max_tokens": 100, "messages": _MESSAGES, "stream": stream}
         return Target(self.url, [json.dumps(request).encode()], KEY)
 
@@ -57,7 +57,7 @@ class Arm:
 def run(platform: Platform, size: int | None = None) -> Json:
     """Measures every arm; ``size`` is the number of streams for the memory measurement.
 
-    If the settings name no interpreter with LiteLLM's proxy, its ratios are null.
+    The LiteLLM ratios are null unless ``bench.litellm_python`` is set.
     """
     streams = checked_size(size, STREAMS, 2 * AT_ONCE, "streams")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
@@ -146,14 +146,14 @@ def _loaded(client: Path, arm: Arm) -> dict[str, float]:
     """Measures one arm with one connection, then with several."""
     target, seconds = arm.target(), _SECONDS / _ROUNDS
     closed_loop(client, target, MOST, 0.2)
-    one, before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
-    many = closed_loop(client, target, MOST, seconds)
+    serial, before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
+    parallel = closed_loop(client, target, MOST, seconds)
     return {
-        "p50_us": one["p50_us"],
-        "p99_us": one["p99_us"],
-        "requests_per_s": many["requests_per_s"],
-        "cpu_us": (cpu_s(arm.processes) - before) / max(1, many["requests"]) * 1e6,
-        "errors": one["errors"] + many["errors"],
+        "p50_us": serial["p50_us"],
+        "p99_us": serial["p99_us"],
+        "requests_per_s": parallel["requests_per_s"],
+        "cpu_us": (cpu_s(arm.processes) - before) / max(1, parallel["requests"]) * 1e6,
+        "errors": serial["errors"] + parallel["errors"],
     }
 
 
@@ -167,7 +167,7 @@ def _added(requests: Mapping[str, Json]) -> Json:
 
 
 def _streamed(client: Path, arms: Mapping[str, Arm]) -> Json:
-    """Measures concurrent streams of 64 words at 20 ms: the complete ones, and added delays."""
+    """Measures completion and added latency of concurrent streams (64 words, 20 ms apart)."""
     streams = {
         name: read_streams(client, arm, "m", 2 * AT_ONCE)
         for name, arm in arms.items()
@@ -191,7 +191,7 @@ def _streamed(client: Path, arms: Mapping[str, Arm]) -> Json:
 def read_streams(
     client: Path, arm: Arm, model: str, streams: int, at_once: int = AT_ONCE, words: int = 64
 ) -> Json:
-    """Reads streams; ``whole`` ones are complete.
+    """Runs a streaming load test. ``whole`` in the result counts the complete streams.
 
     Streams start at random times, so that their words do not arrive all at once.
     """
@@ -214,7 +214,7 @@ def _memory(client: Path, ours: Arm, streams: int) -> Json:
 
 
 def _ratios(requests: Mapping[str, Json]) -> dict[str, float | None]:
-    """The ratios ours ÷ theirs of requests per second and of CPU time."""
+    """Returns the gateway's throughput and CPU time relative to the baselines."""
     ours, litellm = requests["ours"], requests.get("litellm")
     return {
         "throughput_vs_echo": ours["requests_per_s"] / requests["echo"]["requests_per_s"],

@@ -57,16 +57,16 @@ def run(platform: Platform, size: int | None = None) -> Json:
     The ratio of memory is null up to a million rows. Raises BadInput below 1,000 rows.
     """
     rows = checked_size(size, ROWS, 1_000, "rows")
-    few = min(rows, MILLION)
+    small_rows = min(rows, MILLION)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        file = write_payments(Path(folder, "few.parquet"), few)
+        file = write_payments(Path(folder, "few.parquet"), small_rows)
         rounds = [_round(file) for _ in range(ROUNDS)]
         texts = {
             "csv": _seconds(_ingest, _as_csv(file)),
             "ndjson": _seconds(_ingest, _as_ndjson(file)),
         }
         memory, large = _peak_memory(file), None
-        if rows > few:
+        if rows > small_rows:
             large = _peak_memory(write_payments(Path(folder, "many.parquet"), rows))
     seconds = {part: median(each[part] for each in rounds) for part in rounds[0]}
     times = [each["ingest"] / each["pyarrow"] for each in rounds]
@@ -77,8 +77,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         baseline="pyarrow, reading the same file and writing it again",
         values={
             "rows": rows,
-            "rows_per_s_parquet": round(few / seconds["ingest"]),
-            **{f"rows_per_s_{kind}": round(few / took) for kind, took in texts.items()},
+            "rows_per_s_parquet": round(small_rows / seconds["ingest"]),
+            **{f"rows_per_s_{kind}": round(small_rows / took) for kind, took in texts.items()},
             **{f"{part}_seconds": round(took, 3) for part, took in seconds.items()},
             "time_vs_pyarrow_by_round": [round(ratio, 3) for ratio in times],
             "checks_share_by_round": [round(ratio, 3) for ratio in checks],
@@ -98,15 +98,15 @@ def write_payments(path: Path, rows: int) -> Path:
     """Writes ``rows`` payments as Parquet, in the order in which they arrived."""
     random = np.random.default_rng(SEED)
     parts = (
-        _payments(random, first, min(_PART_ROWS, rows - first))
-        for first in range(0, rows, _PART_ROWS)
+        _payments(random, start, min(_PART_ROWS, rows - start))
+        for start in range(0, rows, _PART_ROWS)
     )
     return _write(path, parts)
 
 
-def _payments(random: np.random.Generator, first: int, rows: int) -> pa.Table:
-    """One payment a second, each known up to a minute late."""
-    number = np.arange(first, first + rows)
+def _payments(random: np.random.Generator, start: int, rows: int) -> pa.Table:
+    """Generates one payment per second, each arriving up to a minute late."""
+    number = np.arange(start, start + rows)
     paid_at = number * _SECOND - random.integers(0, 60 * _SECOND, rows)
     return pa.table(
         {
@@ -145,7 +145,7 @@ def _as_ndjson(file: Path) -> Path:
 
 
 def _round(file: Path) -> dict[str, float]:
-    """The seconds for each part; they run in turn, so that other load affects all of them."""
+    """Times each part once. Interleaving the parts spreads background load evenly."""
     parts = {"ingest": _ingest, "pyarrow": _copy, "checked": _check, "read": _read}
     return {name: _seconds(part, file) for name, part in parts.items()}
 
@@ -176,7 +176,7 @@ def _read(file: Path) -> None:
 
 
 def _pieces(file: Path) -> Iterator[pa.Table]:
-    """The rows as pyarrow alone reads them, with the piece size and options of an ingestion."""
+    """Reads the file with plain pyarrow, using ingestion's batch size and options."""
     with pq.ParquetFile(file, pre_buffer=False) as opened:
         for batch in opened.iter_batches(PIECE_ROWS):
             yield pa.Table.from_batches([batch])

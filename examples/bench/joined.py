@@ -1,8 +1,8 @@
-"""Measures joined sources: in batch beside two ASOF joins of DuckDB, and in a stream.
+"""Benchmarks joined sources, in batch against two DuckDB ASOF joins and in streaming.
 
-``batch`` computes, for each row of a spine, the price that a user last saw, from 2 M views and half
-as many changes of prices. ``stream`` reads card payments that carry the limit of their card, beside
-the same payments without it; a tenth as many limits have changed before.
+``batch`` computes the last price a user saw for each spine row, from 2M views and 1M price changes.
+``stream`` processes card payments with and without a join to the card's limit, after one limit
+change per ten payments.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ def _batch(folder: Path, events: int) -> dict[str, Measured]:
     def table(rows: int, **keys: int) -> pa.Table:
         times = pa.array(random.integers(0, _SPAN, rows), pa.timestamp("us", tz="UTC"))
         return pa.table(
-            {n: random.integers(0, most, rows) for n, most in keys.items()} | {"t": times}
+            {n: random.integers(0, bound, rows) for n, bound in keys.items()} | {"t": times}
         )
 
     items, users = events // 100, events // 20
@@ -142,20 +142,20 @@ def _join_in_sql(folder: Path) -> Measured:
 def _stream(
     folder: Path, events: int, pause_s: float, view: FeatureView
 ) -> tuple[Measured, list[float]]:
-    """The time to bring events online, and the delays of others in an open loop, in ms."""
+    """Returns the time to catch up on a backlog, and freshness (ms) under open-loop load."""
     clock, lake = SystemClock(), MemoryLake()
     payments = Payments(clock, _ENTITIES)
     lake.create(source_table(LIMITS))
     with (
         EmbeddedLog(folder / "taps", 1, clock) as log,
-        EmbeddedLog(folder / "limits", 1, clock) as other,
+        EmbeddedLog(folder / "limits", 1, clock) as limits_log,
     ):
-        worker = Worker(folder / "worker", log, payments, pause_s, view, Joined(lake, other))
-        other.append(0, _limits(payments, events // 10))
-        done = worker.catch_up(payments.rows(events))
+        worker = Worker(folder / "worker", log, payments, pause_s, view, Joined(lake, limits_log))
+        limits_log.append(0, _limits(payments, events // 10))
+        catch_up = worker.catch_up(payments.rows(events))
         delays_ms = worker.freshness(payments, min(events, 3 * RATE))
         worker.close()
-    return done, delays_ms
+    return catch_up, delays_ms
 
 
 def _limits(payments: Payments, count: int) -> list[Mapping[str, object]]:

@@ -18,7 +18,7 @@ from tondo.examples.bench.report import Json
 
 SEED = 5
 MOST = 8
-"""The connections of a closed loop that uses all of a server."""
+"""The number of closed-loop connections needed to saturate a server."""
 _AT_ONCE = 1e6
 _IDLE = ("chrt", "-i", "0")
 
@@ -36,9 +36,9 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class OpenLoop:
-    """Requests at random times with a mean rate per second, even if others are unanswered.
+    """A load that sends requests at random times without waiting for responses.
 
-    If the answers are streams, complete ones have so many ``words``.
+    ``rate`` is the mean per second. ``words`` is the length of a complete streamed response.
     """
 
     rate: float
@@ -83,13 +83,13 @@ def closed_loop(client: Path, target: Target, connections: int, seconds: float) 
 
 
 def closed_loops(client: Path, target: Target, seconds: float) -> dict[int, Json]:
-    """The results on one connection and on several, after a warm-up."""
+    """Warms up the server, then measures it with one connection and with several."""
     closed_loop(client, target, MOST, 0.5)
     return {count: closed_loop(client, target, count, seconds) for count in (1, MOST)}
 
 
 def open_loop(client: Path, target: Target, load: OpenLoop) -> Json:
-    """Measures latency from each request's due time; a request without an answer is an error."""
+    """Measures latency from each request's scheduled time. A missing response is an error."""
     with _running(client, target, load.numbers) as process:
         return _result(process)
 
@@ -107,7 +107,7 @@ def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callabl
     """
     with _running(client, target, load.numbers, _IDLE) as process:
         assert process.stdout is not None
-        process.stdout.readline()  # it is connected, and no earlier signal would give results
+        process.stdout.readline()  # wait until connected; stopping earlier gives no results
 
         def stop() -> Json:
             process.send_signal(signal.SIGTERM)
@@ -147,5 +147,5 @@ def _result(process: subprocess.Popen[bytes]) -> Json:
     output, _ = process.communicate()
     if process.returncode:
         raise Unavailable("the load generator failed", "Check that the server is running.")
-    measured: Json = json.loads(output)
-    return measured
+    result: Json = json.loads(output)
+    return result

@@ -59,7 +59,7 @@ class Latencies:
 
 
 class ManyModels:
-    """A replica with memory for a quarter of its models, and without a log unless given one."""
+    """A replica with memory for a quarter of its models and an optional prediction log."""
 
     def __init__(self, folder: Path, count: int, log: PredictionLog | None = None) -> None:
         clock, plan = SystemClock(), flights_plan()
@@ -81,7 +81,7 @@ class ManyModels:
         ]
 
     def start(self) -> float:
-        """Loads the models that fit; returns the seconds."""
+        """Loads the models that fit in memory; returns the elapsed seconds."""
         started = time.perf_counter()
         self.slots.apply(DesiredState(tuple(self.models), (), 1))
         return time.perf_counter() - started
@@ -109,7 +109,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def measure_models(count: int) -> Json:
-    """The report for a number of models; configures this process like a replica's."""
+    """Benchmarks ``count`` models, configuring this process like a replica."""
     with tempfile.TemporaryDirectory() as folder:
         many = ManyModels(Path(folder), count)
         give_back()
@@ -126,39 +126,40 @@ def _measured(many: ManyModels, before: int, start_s: float) -> Json:
     count = len(many.models)
     weights = 1.0 / np.arange(1, count + 1) ** EXPONENT
     drawn = random.choice(count, _REQUESTS * count, p=weights / weights.sum())
-    all_ = asyncio.run(_open_loop(many, _arrivals(random, _RATE, drawn.tolist())))
+    overall = asyncio.run(_open_loop(many, _arrivals(random, _RATE, drawn.tolist())))
     memory, counts = resident_bytes() - before, many.cache.counts()
     scan = random.permutation(count)[: int(_SCAN * count)].tolist()
     hot = _arrivals(random, _RATE, [0] * int(len(scan) * _RATE / _SCAN_RATE))
     alone = asyncio.run(_open_loop(many, hot))
     scanned = sorted([*hot, *_arrivals(random, _SCAN_RATE, scan)])
-    beside = asyncio.run(_open_loop(many, scanned, only=_HOT))
+    with_scan = asyncio.run(_open_loop(many, scanned, only=_HOT))
     return report(
         "models",
         seed=SEED,
         baseline="the hottest model, alone in the same replica",
         values={
             "models": count,
-            "requests": len(all_.ms),
+            "requests": len(overall.ms),
             "requests_per_s": _RATE,
             "budget_bytes": many.budget,
             "start_s": round(start_s, 2),
             "loaded_models": counts.models,
             "loads": counts.loads,
             "evictions": counts.evictions,
-            "cold_share": round(float(all_.is_cold.mean()), 4),
-            "p50_ms": _percentile(all_.ms, 50),
-            "p95_ms": _percentile(all_.ms, 95),
-            "p99_ms": _percentile(all_.ms, 99),
-            "cold_p50_ms": _percentile(all_.ms[all_.is_cold], 50),
-            "cold_p99_ms": _percentile(all_.ms[all_.is_cold], 99),
+            "cold_share": round(float(overall.is_cold.mean()), 4),
+            "p50_ms": _percentile(overall.ms, 50),
+            "p95_ms": _percentile(overall.ms, 95),
+            "p99_ms": _percentile(overall.ms, 99),
+            "cold_p50_ms": _percentile(overall.ms[overall.is_cold], 50),
+            "cold_p99_ms": _percentile(overall.ms[overall.is_cold], 99),
             "hot_p99_ms": _percentile(alone.ms, 99),
-            "hot_p99_during_scan_ms": _percentile(beside.ms, 99),
+            "hot_p99_during_scan_ms": _percentile(with_scan.ms, 99),
         },
         ratios={
             "memory_vs_budget": memory / many.budget,
-            "p95_vs_hot_alone": _percentile(all_.ms, 95) / _percentile(alone.ms, 95),
-            "hot_p99_during_scan_vs_alone": _percentile(beside.ms, 99) / _percentile(alone.ms, 99),
+            "p95_vs_hot_alone": _percentile(overall.ms, 95) / _percentile(alone.ms, 95),
+            "hot_p99_during_scan_vs_alone": _percentile(with_scan.ms, 99)
+            / _percentile(alone.ms, 99),
         },
         packages=("onnxruntime", "numpy"),
     )
@@ -172,18 +173,18 @@ async def _open_loop(
     Returns the results of all models, or only of the model ``only``.
     """
     latencies, cold = list[float](), list[bool]()
-    bodies, began = itertools.cycle(many.bodies), time.perf_counter()
+    bodies, started = itertools.cycle(many.bodies), time.perf_counter()
 
     async def predict(due: float, model: DesiredModel) -> None:
         is_cold = many.cache.peek(model.key) is None
         await many.predict(model.name, next(bodies))
         if only in ("", model.name):
-            latencies.append(1e3 * (time.perf_counter() - began - due))
+            latencies.append(1e3 * (time.perf_counter() - started - due))
             cold.append(is_cold)
 
     async with asyncio.TaskGroup() as requests:
         for due, number in arrivals:
-            await asyncio.sleep(began + due - time.perf_counter())
+            await asyncio.sleep(started + due - time.perf_counter())
             requests.create_task(predict(due, many.models[number]))
     return Latencies(np.array(latencies), np.array(cold))
 

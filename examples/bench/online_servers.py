@@ -1,4 +1,4 @@
-"""Measures features on servers: Cassandra and the shared cache in Redis, if the settings name them.
+"""Benchmarks Cassandra and the shared Redis cache, if they are configured.
 
 How many servers and replicas a platform needs follows from the CPU time on both sides of the
 connection, which other load on the machine hardly changes.
@@ -33,14 +33,14 @@ from tondo.features.system.clock import SystemClock
 _ENTITIES, _READS, _REWRITES = 1_000, 5_000, 10
 _RATE, _SECONDS = 200, 10.0
 _WARM_UP_S = 15.0
-"""A Cassandra that has just started still compiles its hot code."""
+"""Time for a newly started Cassandra to JIT-compile its hot code."""
 _DROP_S = 60.0
 _SIZED = 200
 _LIFE_US = 3_600_000_000
-_NO_CASSANDRA = "not measured: the settings name no Cassandra (TONDO_ONLINE_STORE=cassandra)"
-_NO_REDIS = "not measured: the settings name no cache (TONDO_ONLINE_CACHE_REDIS_URL)"
+_NO_CASSANDRA = "not measured: Cassandra is not configured (TONDO_ONLINE_STORE=cassandra)"
+_NO_REDIS = "not measured: no shared cache is configured (TONDO_ONLINE_CACHE_REDIS_URL)"
 Plans = Mapping[str, ServicePlan]
-"""What a request reads, by name. Two sizes show what a request costs, and what each view adds."""
+"""Service plans by name. Two sizes separate the per-request cost from the per-view cost."""
 ServerTime = Callable[[], float | None]
 """Returns the CPU seconds of a server so far, or None if they are unknown."""
 
@@ -48,7 +48,7 @@ ServerTime = Callable[[], float | None]
 def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     """Measures reads in an open loop, then the CPU time of reads and writes, in a new keyspace.
 
-    The first plan has all views of the others. If the settings name no Cassandra, the
+    The first plan has all views of the others. If Cassandra is not configured, the
     latency is null.
     """
     if settings.store != "cassandra":
@@ -68,15 +68,17 @@ def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Js
             "cassandra_p50_ms": round(float(np.percentile(latencies_ms, 50)), 2),
             "cassandra_p95_ms": round(float(np.percentile(latencies_ms, 95)), 2),
         }
-        for name, each in plans.items():
-            values |= _read_costs(f"cassandra_{name}", each, store, lambda: _listener_s(settings))
+        for name, read_plan in plans.items():
+            values |= _read_costs(
+                f"cassandra_{name}", read_plan, store, lambda: _listener_s(settings)
+            )
         return values | _write_costs(plan, store, lambda: _listener_s(settings), events)
     finally:
         database.session.execute(f"DROP KEYSPACE IF EXISTS {keyspace}", timeout=_DROP_S)
 
 
 def _open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[float]:
-    """The milliseconds from each request's due time to its answer."""
+    """Returns each request's latency (ms), measured from its scheduled time."""
     clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
     started = time.perf_counter() + 0.05
@@ -105,7 +107,7 @@ def _listener_s(settings: OnlineSettings) -> float | None:
 
 
 def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
-    """Reads that the shared cache in Redis answers; the reason if the settings name none."""
+    """Measures reads from the shared Redis cache, or reports that it is not configured."""
     if not settings.cache_redis_url:
         return {"redis_cache": _NO_REDIS}
     from tondo.features.online.redis import RedisOptions, RedisTier, connect
@@ -135,7 +137,7 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
 
 
 def _read_costs(name: str, plan: ServicePlan, store: OnlineReads, server_s: ServerTime) -> Json:
-    """Reads one row after the other, without a cache in this process."""
+    """Measures the CPU cost of sequential reads with the in-process cache disabled."""
     clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
 
@@ -148,7 +150,7 @@ def _read_costs(name: str, plan: ServicePlan, store: OnlineReads, server_s: Serv
 
 
 def _write_costs(plan: ServicePlan, store: OnlineStore, server_s: ServerTime, events: int) -> Json:
-    """Writes the entities that a stream has changed, again and again; the cost is that of one."""
+    """Measures the CPU cost per cell of repeatedly writing stream updates."""
     now = SystemClock().now()
     views = {part.view.name: part.view for part in plan.views}.values()
     cells = [list(head_cells(view, random_events(view.source, events, now))) for view in views]
@@ -156,14 +158,14 @@ def _write_costs(plan: ServicePlan, store: OnlineStore, server_s: ServerTime, ev
 
     def write() -> None:
         for offset in range(events + 1, events + 1 + _REWRITES):
-            for version, some in zip(versions, cells, strict=True):
-                store.write_head(version, 0, some, Head(offset, now, now))
+            for version, batch in zip(versions, cells, strict=True):
+                store.write_head(version, 0, batch, Head(offset, now, now))
 
     return _costs("cassandra_cell_written", write, _REWRITES * sum(map(len, cells)), server_s)
 
 
 def _costs(name: str, work: Callable[[], None], count: int, server_s: ServerTime) -> Json:
-    """The CPU microseconds of client and server for one of many reads or writes."""
+    """Returns client and server CPU time per operation, in microseconds."""
     client, server = time.process_time(), server_s()
     work()
     client, after = time.process_time() - client, server_s()

@@ -101,7 +101,7 @@ class Latencies:
     cpu_us: float
 
     def at(self, percent: float) -> float:
-        """A percentile."""
+        """Returns a latency percentile, in microseconds."""
         return round(float(np.percentile(self.each, percent)), 1)
 
 
@@ -137,20 +137,20 @@ def _bare_gets(
 
 
 def _timed(read: Callable[[Any], object], inputs: Sequence[Any], requests: int) -> Latencies:
-    """Times so many calls with the inputs in turn, after a warm-up with all of them."""
-    for each in inputs:
-        read(each)
+    """Warms up on all inputs, then times ``requests`` calls that cycle through them."""
+    for item in inputs:
+        read(item)
     times_us = np.empty(requests)
     cpu = time.process_time()
     for number in range(requests):
-        began = time.perf_counter_ns()
+        started = time.perf_counter_ns()
         read(inputs[number % len(inputs)])
-        times_us[number] = (time.perf_counter_ns() - began) / 1_000
+        times_us[number] = (time.perf_counter_ns() - started) / 1_000
     return Latencies(times_us, round(1e6 * (time.process_time() - cpu) / requests, 1))
 
 
 def _over_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, float]:
-    """Measures a replica, and the ratio of its throughput to that of a constant answer."""
+    """Measures a replica over HTTP, and its throughput relative to an echo server."""
     client = build_client(folder)
     bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 200)]
     save_state(Home(folder).serving_state, DesiredState(services=(to_data(plan),), generation=1))

@@ -1,7 +1,7 @@
-"""Serves a scikit-learn pipeline, and a class that does nothing, in a replica without Ray.
+"""Benchmarks a scikit-learn pipeline and a no-op model class in a replica without Ray.
 
-The baseline of the pipeline is the same one in FastAPI, and that of the class the same in MLServer.
-The pipeline runs in the replica's own process: what the class needs longer is the way to another.
+The baselines are FastAPI for the pipeline and MLServer for the class. The pipeline runs in the
+replica's process, so the class's extra latency is the cost of calling another process.
 """
 
 from __future__ import annotations
@@ -48,43 +48,45 @@ _PLACES = ("north", "south", "east", "west")
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Measures both; ``size`` is the number of rows to learn from."""
+    """Benchmarks the pipeline and the class; ``size`` is the number of training rows."""
     count = checked_size(size, _ROWS, 1_000, "rows")
-    with TemporaryDirectory(prefix="tondo-bench-") as place:
-        folder = Path(place)
+    with TemporaryDirectory(prefix="tondo-bench-") as scratch:
+        folder = Path(scratch)
         dataset = _dataset(folder / "rows.parquet", count)
         pipeline = _pipeline()
         models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _nothing(dataset)}
         _install(folder / "home", dataset, models)
         client, rows = build_client(folder), _requests(dataset)
-        own = [orjson.dumps({"request": row}) for row in rows]
+        bodies = [orjson.dumps({"request": row}) for row in rows]
         with replica(folder / "home") as url:
             ours = {
-                name: closed_loops(client, Target(f"{url}/v1/models/{name}/predict", own), _SECONDS)
+                name: closed_loops(
+                    client, Target(f"{url}/v1/models/{name}/predict", bodies), _SECONDS
+                )
                 for name in models
             }
         theirs = _own_server(client, folder / "pipeline.joblib", pipeline, rows)
         python = platform.settings.bench.mlserver_python
-        other = _mlserver(client, python, folder / "mlserver") if python else None
-    alone = {name: loops[1]["p50_us"] / 1_000 for name, loops in ours.items()}
-    most = {name: loops[MOST]["requests_per_s"] for name, loops in ours.items()}
+        mlserver = _mlserver(client, python, folder / "mlserver") if python else None
+    p50_ms = {name: loops[1]["p50_us"] / 1_000 for name, loops in ours.items()}
+    throughput = {name: loops[MOST]["requests_per_s"] for name, loops in ours.items()}
     return report(
         "pipelines",
         seed=SEED,
         baseline="the same pipeline in FastAPI with joblib, and the same class in MLServer",
         values={
-            "pipeline_requests_per_s": most["pipeline"],
+            "pipeline_requests_per_s": throughput["pipeline"],
             "fastapi_requests_per_s": theirs[MOST]["requests_per_s"],
-            "class_requests_per_s": most["nothing"],
-            "mlserver_requests_per_s": other,
-            "pipeline_p50_ms": round(alone["pipeline"], 3),
-            "class_p50_ms": round(alone["nothing"], 3),
-            "class_adds_ms": round(alone["nothing"] - alone["pipeline"], 3),
+            "class_requests_per_s": throughput["nothing"],
+            "mlserver_requests_per_s": mlserver,
+            "pipeline_p50_ms": round(p50_ms["pipeline"], 3),
+            "class_p50_ms": round(p50_ms["nothing"], 3),
+            "class_adds_ms": round(p50_ms["nothing"] - p50_ms["pipeline"], 3),
             "errors": sum(loop["errors"] for loops in ours.values() for loop in loops.values()),
         },
         ratios={
-            "pipeline_vs_fastapi": most["pipeline"] / theirs[MOST]["requests_per_s"],
-            "class_vs_mlserver": most["nothing"] / other if other else None,
+            "pipeline_vs_fastapi": throughput["pipeline"] / theirs[MOST]["requests_per_s"],
+            "class_vs_mlserver": throughput["nothing"] / mlserver if mlserver else None,
         },
         packages=("scikit-learn", "onnxruntime", "fastapi"),
     )
@@ -97,19 +99,19 @@ def _model(ends: Sequence[int]) -> CanvasModel:
 
 def _nothing(dataset: Dataset) -> FittedModel:
     limits = {"memory": 2_000_000_000, "time_limit": MINUTE, "requirements": []}
-    about = {"class": "nothing:Nothing", "paths": ["."], **limits}
-    return packed_code(about, dataset, {"nothing.py": Path(nothing.__file__)}, {})
+    spec = {"class": "nothing:Nothing", "paths": ["."], **limits}
+    return packed_code(spec, dataset, {"nothing.py": Path(nothing.__file__)}, {})
 
 
 def _plan() -> ServicePlan:
-    """The fields of a request as they are."""
+    """Returns a plan that passes request fields through as features."""
     fields = {**dict.fromkeys(_NUMBERS, float), "place": str}
     view = RequestView("asked", request=fields, features={name: col(name) for name in fields})
     return resolve(Library.from_definitions([view, FeatureService("asked", [view])]), "asked")
 
 
 def _dataset(file: Path, rows: int) -> Dataset:
-    """Rows in which the numbers and the place matter."""
+    """Generates a dataset whose label depends on a numeric and a categorical column."""
     random, minutes = np.random.default_rng(SEED), np.arange(rows, dtype=np.int64) * MINUTE
     numbers = random.normal(size=(rows, len(_NUMBERS)))
     places = random.integers(0, len(_PLACES), rows)
@@ -117,11 +119,11 @@ def _dataset(file: Path, rows: int) -> Dataset:
     columns: dict[str, Any] = {
         "at": pa.array(minutes).cast(pa.timestamp("us", tz="UTC")),
         "__label": (random.random(rows) < chance).astype(np.float64),
-        **{f"asked__{name}": numbers[:, place] for place, name in enumerate(_NUMBERS)},
+        **{f"asked__{name}": numbers[:, index] for index, name in enumerate(_NUMBERS)},
         "asked__place": np.array(_PLACES)[places],
     }
     pq.write_table(pa.table(columns), file)
-    ends = [int(minutes[-1] * share) for share in (0.0, 0.6, 0.8, 1.0)]
+    ends = [int(minutes[-1] * fraction) for fraction in (0.0, 0.6, 0.8, 1.0)]
     return make_dataset(
         _model(ends), TrainingFrame(_plan(), (file,), {"id": "bench", "snapshots": {}})
     )
@@ -144,10 +146,10 @@ def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) 
     """Writes an installation whose replicas serve the models under their names."""
     served = []
     for number, (name, fitted) in enumerate(models.items(), 1):
-        frame, place = TrainingFrame(dataset.plan, (), {}), folder / name
-        place.mkdir(parents=True)
+        frame, path = TrainingFrame(dataset.plan, (), {}), folder / name
+        path.mkdir(parents=True)
         context = RunContext(
-            _model(range(4)), frame, name, place, LocalTrainer(), SystemClock(), silent
+            _model(range(4)), frame, name, path, LocalTrainer(), SystemClock(), silent
         )
         package = steps.assemble(context, dataset, fitted)
         served.append(DesiredModel(name, number, str(package.path), package.digest))
@@ -165,7 +167,7 @@ def _requests(dataset: Dataset) -> list[dict[str, Any]]:
 def _own_server(
     client: Path, file: Path, pipeline: Any, rows: list[dict[str, Any]]
 ) -> dict[int, Json]:
-    """The same pipeline in FastAPI, which gets its columns under their names."""
+    """Benchmarks the pipeline in FastAPI, sending its input columns by name."""
     import joblib
 
     joblib.dump(pipeline, file)
@@ -178,7 +180,7 @@ def _own_server(
 
 
 def _mlserver(client: Path, python: str, folder: Path) -> float:
-    """The requests per second of the class in MLServer, which runs it in another process, too."""
+    """Returns the no-op class's requests per second in MLServer, also out of process."""
     ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
     files = {
         "settings.json": {"host": HOST, "debug": False, **ports},

@@ -31,14 +31,14 @@ from tondo.examples.bench.synthetic_events import (
 from tondo.features.offline.join import join_local
 
 EVENTS = 10_000_000
-"""Random events; a fifth as many rows read their latest values, a tenth their windows."""
+"""The event count. Spines have a fifth as many rows (latest values) or a tenth (windows)."""
 _FEW, _MANY = 10, 100
 """Events per key. Feast joins every row with all earlier events of its key, so it gets few."""
 _DIGITS = 1e-12
 _TIES = 1e-4
-"""The share of rows whose latest values may differ: SQL does not order simultaneous events."""
+"""The fraction of rows whose latest values may differ: SQL does not order simultaneous events."""
 _FEAST = Path(__file__).parent / "arms" / "feast_join.py"
-_NO_FEAST = "not measured: bench.feast_python names no interpreter that has feast[duckdb] installed"
+_NO_FEAST = "not measured: set bench.feast_python to an interpreter with feast[duckdb] installed"
 _SQL_FUNCTIONS = {
     "count": "count", "sum": "sum", "mean": "avg", "min": "min", "stddev": "stddev_samp",
 }  # fmt: skip
@@ -47,7 +47,7 @@ _SQL_FUNCTIONS = {
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs all parts; ``size`` is the number of random events.
 
-    If the settings name no interpreter with Feast, the ratios to Feast are null. Raises BadInput
+    The Feast ratios are null unless ``bench.feast_python`` is set. Raises BadInput
     below 1,000 events, Unavailable if an engine fails.
     """
     events, feast_python = checked_size(size, EVENTS, 1_000), platform.settings.bench.feast_python
@@ -122,7 +122,7 @@ def _join(data: JoinInput, task: str, out: Path) -> Json:
 
 
 def _join_in_sql(data: JoinInput, task: str, out: Path) -> Json:
-    """The same join with DuckDB on all cores."""
+    """Runs the point-in-time join in DuckDB on all cores."""
     sql = _windowed_sql(data) if task == "windowed" else _latest_sql(data)
     with duckdb.connect() as connection:
         return _cost(
@@ -174,7 +174,7 @@ def _ratio(results: dict[str, Json], engine: str) -> float | None:
 
 
 def compare(name: str, ours: Any, theirs: Any, allowed: float = 0.0) -> None:
-    """Asserts that values are equal to 12 digits, except for an allowed share of rows."""
+    """Asserts that values are equal to 12 digits, except for an allowed fraction of rows."""
     left, right = (column.cast(pa.float64()).to_numpy() for column in (ours, theirs))
     scale = np.maximum(np.abs(right), 1.0)
     same = (np.abs(left - right) <= _DIGITS * scale) | (np.isnan(left) & np.isnan(right))

@@ -1,4 +1,4 @@
-"""Says what a prediction spends time on, in a running replica and in its request handler alone.
+"""Profiles predictions, both in a running replica and in the request handler alone.
 
 py-spy samples the stacks of the replicas' running threads under load. A sample counts for the
 innermost function that belongs to a part. The CPU time that the kernel has charged is divided
@@ -33,7 +33,7 @@ from tondo.serving.web.shell import PredictionApp
 
 _SECONDS = 10
 _RATE = 200
-"""Samples per second and process."""
+"""Samples per second for each process."""
 _ROUNDS = 15
 
 _PARTS: Mapping[str, str] = {
@@ -52,7 +52,7 @@ _PARTS: Mapping[str, str] = {
     "features/": "features",
     "serving/": "routing, key, answer",
 }
-"""The part of each source file; the first match counts."""
+"""Maps source paths to components. The first match wins."""
 _REST = "event loop, network, Ray"
 
 
@@ -91,24 +91,24 @@ def by_part(stacks: Iterable[str], total: float) -> dict[str, float]:
     for line in stacks:
         stack, _, samples = line.rpartition(" ")
         counts[_part(stack.split(";"))] += int(samples)
-    each = total / max(counts.total(), 1)
-    return {part: round(samples * each, 1) for part, samples in counts.most_common()}
+    per_sample = total / max(counts.total(), 1)
+    return {part: round(samples * per_sample, 1) for part, samples in counts.most_common()}
 
 
 def _part(frames: list[str]) -> str:
-    """The part that the innermost frame with one belongs to."""
+    """Returns the component of the innermost frame that matches a known path."""
     for frame in reversed(frames):
-        for place, part in _PARTS.items():
-            if place in frame:
+        for path, part in _PARTS.items():
+            if path in frame:
                 return part
     return _REST
 
 
 def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
-    places = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
-    program = shutil.which("py-spy", path=places)
+    search_path = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
+    program = shutil.which("py-spy", path=search_path)
     if program is None:
-        raise Unavailable("a profile needs py-spy", "pip install py-spy")
+        raise Unavailable("profiling requires py-spy", "pip install py-spy")
     command = [program, "record", "--pid", str(pid), "--output", str(file), "--format", "raw"]
     command += ["--duration", str(_SECONDS), "--rate", str(_RATE), "--nolineno"]
     # Threads that are stopped for a sample would all count as running.
@@ -117,7 +117,7 @@ def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
 
 
 def steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
-    """The microseconds of one request by step; ``handler`` is the total."""
+    """Returns the microseconds per request for each step; ``handler`` is the total."""
     return asyncio.run(_steps(app, model, target))  # the handler looks at the event loop
 
 
@@ -152,10 +152,10 @@ async def _mean(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float:
     """
     best = [1 << 63] * len(inputs)
     for _ in range(_ROUNDS):
-        for number, each in enumerate(inputs):
+        for number, item in enumerate(inputs):
             await BUSY.turn()
             started = time.perf_counter_ns()
-            step(each)
+            step(item)
             best[number] = min(best[number], time.perf_counter_ns() - started)
     return sum(best) / len(best) / 1_000
 
@@ -171,4 +171,4 @@ def _answer(app: PredictionApp, target: Target, body: bytes) -> None:
     call.came = time.perf_counter_ns()
     response = app.at_once(call)
     if response is None or response[0] != 200:
-        raise RuntimeError(f"the handler did not answer at once, or failed: {response}")
+        raise RuntimeError(f"the handler failed or did not respond synchronously: {response}")

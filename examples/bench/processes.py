@@ -1,4 +1,4 @@
-"""Runs servers and other people's engines in processes of their own."""
+"""Runs servers and third-party engines in separate processes."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from tondo.examples.bench.report import Json
 HOST = "127.0.0.1"
 _START_S = 120.0
 _NOT_READY = (404, 503)
-"""How Ray Serve answers until its application runs, and a replica until it has its models."""
+"""Statuses returned while Ray Serve is starting or a replica is loading models."""
 
 
 @contextmanager
 def running(command: Sequence[str], url: str, **variables: str) -> Iterator[psutil.Process]:
-    """Runs a server and waits until it answers at ``url``. Raises Unavailable if it never does.
+    """Runs a server and waits until ``url`` responds. Raises Unavailable on failure.
 
-    It has the environment of this process without the settings of Ray and Tondo.
+    The server inherits this process's environment, except for Ray and Tondo variables.
     """
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("RAY_", "TONDO_"))}
     process = subprocess.Popen(
@@ -37,7 +37,7 @@ def running(command: Sequence[str], url: str, **variables: str) -> Iterator[psut
         while not _answers(url):
             if time.monotonic() > deadline or process.poll() is not None:
                 hint = f"Run its command to see why: {' '.join(command)}"
-                raise Unavailable("a server of the benchmark did not start", hint)
+                raise Unavailable("a benchmark server did not start", hint)
             time.sleep(0.1)
         yield psutil.Process(process.pid)
     finally:
@@ -50,7 +50,7 @@ def running(command: Sequence[str], url: str, **variables: str) -> Iterator[psut
 
 
 def _answers(url: str) -> bool:
-    """Whether a server runs; it may refuse a request without a body."""
+    """Checks whether the server is ready, even if it rejects the empty request."""
     try:
         urllib.request.urlopen(url, timeout=2).close()
     except urllib.error.HTTPError as error:
@@ -61,18 +61,18 @@ def _answers(url: str) -> bool:
 
 
 def family_of(process: psutil.Process) -> list[psutil.Process]:
-    """A process and all processes that it has started."""
+    """Returns a process and all its descendants."""
     return [process, *process.children(recursive=True)]
 
 
 def finished(engine: str, command: Sequence[str]) -> Json:
-    """Runs another engine until it ends; returns the JSON that it printed last."""
+    """Runs an external engine to completion and parses its last output line as JSON."""
     try:
-        done = subprocess.run(command, capture_output=True, text=True)
+        process = subprocess.run(command, capture_output=True, text=True)
     except OSError as error:
         raise Unavailable(f"cannot run {engine}: {error}", "Check that it is installed.") from None
-    if done.returncode:
-        why = " ".join(done.stderr.strip().splitlines()[-2:]) or "no output"
-        raise Unavailable(f"{engine} failed: {why}", f"Run: {' '.join(command)}")
-    result: Json = json.loads(done.stdout.splitlines()[-1])
+    if process.returncode:
+        reason = " ".join(process.stderr.strip().splitlines()[-2:]) or "no output"
+        raise Unavailable(f"{engine} failed: {reason}", f"Run: {' '.join(command)}")
+    result: Json = json.loads(process.stdout.splitlines()[-1])
     return result

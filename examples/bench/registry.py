@@ -28,15 +28,13 @@ BASELINES = {
     "wide": "the join of the same features",
     "writers": "events that are sent one by one",
 }
-"""The baseline of each benchmark. The module of its name has a function ``run``."""
+"""Each benchmark's baseline. The module with the same name defines ``run``."""
 
 
 def baseline(name: str) -> str:
-    """What a benchmark compares with. Raises NotFound with the nearest names."""
+    """Describes a benchmark's baseline. Raises NotFound for an unknown benchmark."""
     if name not in BASELINES:
-        raise NotFound(
-            f"there is no benchmark {name!r}", did_you_mean(name, BASELINES, "benchmarks")
-        )
+        raise NotFound(f"benchmark {name!r} not found", did_you_mean(name, BASELINES, "benchmarks"))
     return BASELINES[name]
 
 

@@ -1,4 +1,4 @@
-"""Measures synthetic replicas that share a machine: a flood beside them, and others like them."""
+"""Measures tier isolation and CPU scaling for replicas that share a machine."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _LONGEST_S = 600.0
 """Long enough for a flood to last until it is stopped."""
 _COUNTS = (1, 2, 4)
 _SHARE = 0.15
-"""The share of one replica's capacity, so that four replicas and their clients fit on two cores."""
+"""Load as a fraction of capacity, so four replicas and their clients fit on two cores."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Tiers:
 def two_tiers(folder: Path, rows: int) -> Iterator[Tiers]:
     """Runs a replica for each tier on one installation, with ``rows`` per batch.
 
-    That of tier 4 runs at a lower priority.
+    The tier 4 replica runs at a lower priority.
     """
     entities = write_installation(folder)
     single = [orjson.dumps({"entities": row}) for row in entities]
@@ -54,31 +54,31 @@ def two_tiers(folder: Path, rows: int) -> Iterator[Tiers]:
 
 
 def flood(client: Path, tiers: Tiers, requests: int) -> Json:
-    """The p99 of tier 1 with and without a flood of tier 4, and the answered batches.
+    """Measures tier 1 p99 latency with and without a flood of tier 4 batches.
 
     Tier 1 gets single rows at random times, at half its capacity, in turn alone and while tier 4
     gets ten times the batches that it can handle.
     """
     batches = saturated(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
-    most = saturated(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
-    load, rate = OpenLoop(most / 2, requests), _TIMES * batches
-    alone, beside, answered = [], [], 0
+    capacity = saturated(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
+    load, rate = OpenLoop(capacity / 2, requests), _TIMES * batches
+    alone, under_flood, completed = [], [], 0
     for _ in range(_ROUNDS):
         alone.append(open_loop(client, tiers.first, load))
         with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _LONGEST_S))) as stop:
-            beside.append(open_loop(client, tiers.first, load))
+            under_flood.append(open_loop(client, tiers.first, load))
             flooded = stop()
-        answered += flooded["requests"] - flooded["errors"]
+        completed += flooded["requests"] - flooded["errors"]
         saturated(client, tiers.fourth, 1, 1)  # the flood is over once another batch is answered
     return {
         "tier1_requests": requests * _ROUNDS,
-        "tier1_errors": sum(each["errors"] for each in (*alone, *beside)),
+        "tier1_errors": sum(each["errors"] for each in (*alone, *under_flood)),
         "tier1_requests_per_s": round(load.rate, 1),
         "tier1_p99_alone_ms": _p99_ms(alone),
-        "tier1_p99_under_flood_ms": _p99_ms(beside),
+        "tier1_p99_under_flood_ms": _p99_ms(under_flood),
         "flood_batches_per_s": round(rate, 1),
         "flood_batches_possible_per_s": batches,
-        "flood_batches_answered": answered,
+        "flood_batches_answered": completed,
     }
 
 
@@ -87,9 +87,9 @@ def _p99_ms(rounds: Sequence[Json]) -> float:
 
 
 def by_replicas(client: Path, folder: Path, requests: int) -> Json:
-    """The CPU microseconds per prediction with one, two and four replicas under the same load each.
+    """Measures CPU time (µs) per prediction with 1, 2 and 4 independent replicas.
 
-    They share nothing.
+    Each replica receives the same load.
     """
     bodies = [orjson.dumps({"entities": row}) for row in write_installation(folder)]
     values: dict[str, float] = {}

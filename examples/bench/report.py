@@ -1,4 +1,4 @@
-"""What all benchmarks share: their sizes, their measurements and the form of their reports."""
+"""Shared benchmark helpers for sizing, measuring and reporting."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Result = TypeVar("Result")
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """The wall-clock and CPU seconds of a task, the peak memory (bytes), and what it added."""
+    """A task's wall-clock time, CPU time, peak memory and memory growth."""
 
     seconds: float
     cpu_s: float
@@ -31,11 +31,11 @@ class Measured:
     added_memory_bytes: int
 
 
-def checked_size(size: int | None, default: int, least: int, what: str = "events") -> int:
-    """The number of events, rows or requests to measure. Raises BadInput if there are too few."""
+def checked_size(size: int | None, default: int, minimum: int, unit: str = "events") -> int:
+    """Returns ``size`` or the default. Raises BadInput if it is below the minimum."""
     count = default if size is None else size
-    if count < least:
-        raise BadInput(f"{count} {what} are too few to measure", f"Use --size {least} or more.")
+    if count < minimum:
+        raise BadInput(f"{count} {unit} are too few to measure", f"Use --size {minimum} or more.")
     return count
 
 
@@ -48,9 +48,9 @@ def report(
     ratios: Mapping[str, float | None],
     packages: tuple[str, ...] = (),
 ) -> Json:
-    """A benchmark's JSON; a ratio is ours ÷ baseline, measured in the same run.
+    """Builds a benchmark's JSON report.
 
-    It is null if the baseline was not measured.
+    Each ratio is Tondo ÷ baseline from the same run, or null if the baseline was not measured.
     """
     return {
         "name": name,
@@ -65,7 +65,7 @@ def report(
 
 
 def environment(packages: tuple[str, ...] = ()) -> Json:
-    """The machine and packages of a measurement, without which only ratios are meaningful."""
+    """Describes the machine and package versions, to put absolute numbers in context."""
     return {
         "machine": platform.machine(),
         "cpus": os.cpu_count(),
@@ -77,7 +77,7 @@ def environment(packages: tuple[str, ...] = ()) -> Json:
 
 
 def resident_bytes() -> int:
-    """The memory of this process."""
+    """Returns this process's resident memory, in bytes."""
     return int(psutil.Process().memory_info().rss)
 
 
@@ -112,7 +112,7 @@ def measured(
 
 
 def in_new_process(work: Callable[..., Result], *arguments: Any) -> Result:
-    """Runs a function in a new interpreter, where no earlier work has left memory to use again.
+    """Runs a function in a fresh interpreter, so earlier work cannot skew its memory use.
 
     Raises Unavailable if it fails, for example because the machine has too little memory.
     """
@@ -122,5 +122,5 @@ def in_new_process(work: Callable[..., Result], *arguments: Any) -> Result:
     except TondoError:
         raise
     except Exception as error:
-        what = f"{work.__name__} failed: {type(error).__name__}: {error}"
-        raise Unavailable(what, "Use a smaller --size if memory was short.") from error
+        message = f"{work.__name__} failed: {type(error).__name__}: {error}"
+        raise Unavailable(message, "Use a smaller --size if it ran out of memory.") from error

@@ -40,14 +40,14 @@ def by_format(
 
 
 def repeated(rows: Sequence[Any]) -> list[Any]:
-    """As many rows as a request has."""
+    """Repeats or truncates the rows to fill one request."""
     return list(islice(cycle(rows), ROWS))
 
 
 def with_features(
     url: str, key: str, columns: Sequence[str], matrix: np.ndarray[Any, np.dtype[np.float32]]
 ) -> dict[str, Target]:
-    """The same features for ``/infer`` in three formats; NaN becomes 0, since JSON has no NaN."""
+    """Builds ``/infer`` targets in three formats. NaN becomes 0, since JSON has no NaN."""
     rows = np.nan_to_num(np.array(repeated(list(matrix)), dtype=np.float32))
     tensor = {"name": "features", "datatype": "FP32", "shape": list(rows.shape)}
     raw = {"parameters": {"binary_data_size": rows.nbytes}}
@@ -63,7 +63,7 @@ def with_features(
 
 
 def with_entities(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -> dict[str, Target]:
-    """The same requests for ``/predict`` in two formats, all at the first one's time."""
+    """Builds ``/predict`` targets in two formats, using the first request's timestamp."""
     rows = repeated(
         [{"entities": each["entities"], "request": each.get("request", {})} for each in requests]
     )

@@ -1,7 +1,6 @@
-"""Measures how time and memory grow with rows, worker processes and kept snapshots.
+"""Measures how time and memory scale with rows, workers and retained snapshots.
 
-State on servers is measured beside files on this disk, if the settings name an object storage and
-PostgreSQL.
+Object storage and PostgreSQL are also measured if they are configured.
 """
 
 from __future__ import annotations
@@ -67,7 +66,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         if settings.state.url:
             servers |= _registry_on_server(settings.state)
         landings = _landings(Path(folder, "lake"), max(_KEPT[0] + 1, _KEPT[1] * events // EVENTS))
-    one, most = by_workers[1], by_workers[counts[-1]]
+    serial, parallel = by_workers[1], by_workers[counts[-1]]
     ratios = {
         "landing_with_many_snapshots": landings["landing_ms_many"] / landings["landing_ms_few"],
         "join_from_storage": None,
@@ -75,9 +74,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
     if "join_seconds_storage" in servers:
         ratios["join_from_storage"] = servers["join_seconds_storage"] / servers["join_seconds_disk"]
     for work in ("join", "materialize"):
-        ratios[f"{work}_speedup"] = one[f"{work}_seconds"] / most[f"{work}_seconds"]
+        ratios[f"{work}_speedup"] = serial[f"{work}_seconds"] / parallel[f"{work}_seconds"]
         for figure in (f"{work}_seconds", f"{work}_memory_bytes"):
-            ratios[f"{figure}_vs_tenth"] = most[figure] / tenth[figure]
+            ratios[f"{figure}_vs_tenth"] = parallel[figure] / tenth[figure]
     return report(
         "scale",
         seed=SEED,
@@ -99,9 +98,9 @@ def _input(folder: Path, events: int) -> JoinInput:
 
 
 def _on_workers(data: JoinInput, workers: int) -> Json:
-    """Joins and materializes events on a Ray cluster of this process, with some workers.
+    """Joins and materializes events on a local Ray cluster with ``workers`` CPUs.
 
-    Returns the seconds of both, and the most memory that a worker process needed in each.
+    Returns the duration and peak worker memory of each task.
     """
     os.environ.update(importing_tondo(os.environ) | LOOPBACK_ONLY)
     import ray
@@ -118,7 +117,7 @@ def _on_workers(data: JoinInput, workers: int) -> Json:
     )
     plan, now = plan_of("latest"), SystemClock().now()
     store = LmdbStore(data.folder / f"on-{workers}")
-    works: dict[str, Callable[[], object]] = {
+    tasks: dict[str, Callable[[], object]] = {
         "join": partial(
             join_on_ray, plan, data.folder / "lake", data.spine, "t",
             out=data.folder / f"on-{workers}.parquet",
@@ -129,7 +128,7 @@ def _on_workers(data: JoinInput, workers: int) -> Json:
         ),
     }  # fmt: skip
     values = {}
-    for name, work in works.items():
+    for name, work in tasks.items():
         cost = measured(work, _largest_worker, interval_s=0.1)[1]
         values[f"{name}_seconds"] = round(cost.seconds, 2)
         values[f"{name}_memory_bytes"] = cost.peak_memory_bytes
@@ -138,7 +137,7 @@ def _on_workers(data: JoinInput, workers: int) -> Json:
 
 
 def _largest_worker() -> int:
-    """The most memory of a worker that it shares with no file and no other process."""
+    """Returns the largest private memory size of any Ray worker, in bytes."""
     sizes = [0]
     for process in psutil.Process().children(recursive=True):
         with suppress(psutil.Error):
@@ -148,57 +147,57 @@ def _largest_worker() -> int:
     return max(sizes)
 
 
-def _landings(folder: Path, kept: int) -> Json:
-    """The time of a commit while few and many snapshots are kept."""
+def _landings(folder: Path, snapshots: int) -> Json:
+    """Measures commit latency with few and with many retained snapshots."""
     lake = IcebergLake(folder)
     lake.create(_TABLE)
     rows = pa.table({"k": ["a", "b"]}, schema=_TABLE.schema)
     times = []
-    for _ in range(kept + _LANDINGS):
+    for _ in range(snapshots + _LANDINGS):
         append = partial(lake.append, _TABLE.name, rows, digest=str(uuid.uuid4()))
         times.append(1_000 * _seconds(append))
     few = slice(_KEPT[0], _KEPT[0] + _LANDINGS)
     return {
-        "snapshots_kept": kept,
+        "snapshots_kept": snapshots,
         "landing_ms_few": round(median(times[few]), 2),
         "landing_ms_many": round(median(times[-_LANDINGS:]), 2),
     }
 
 
 def _joined_from_storage(url: str, data: JoinInput) -> Json:
-    """The time of the same join from this disk and from the storage, whose copy is removed."""
+    """Times a join from local disk and from a temporary copy in object storage."""
     name, plan = f"bench-{uuid.uuid4().hex[:12]}", plan_of("latest")
     stored = IcebergLake(LakePlace(data.folder / "stored", f"{url.rstrip('/')}/{name}"))
     times: dict[str, list[float]] = {"disk": [], "storage": []}
     try:
         ingest(stored, SOURCE, [data.events])
         for _ in range(_ROUNDS):
-            for place, lake in (("disk", data.lake), ("storage", stored)):
+            for kind, lake in (("disk", data.lake), ("storage", stored)):
                 out = data.folder / "joined.parquet"
                 join = partial(join_local, plan, lake, data.spine, out, time_column="t")
-                times[place].append(_seconds(join))
+                times[kind].append(_seconds(join))
     finally:
         open_storage(url).remove(name)
-    return {f"join_seconds_{place}": round(median(some), 2) for place, some in times.items()}
+    return {f"join_seconds_{kind}": round(median(samples), 2) for kind, samples in times.items()}
 
 
 def _registry_on_server(settings: StateSettings) -> Json:
-    """New versions per second and the time to read one, in schemas that are then removed."""
-    catalog_at, gallery_at = (
+    """Measures registry write rate and read latency in temporary PostgreSQL schemas."""
+    catalog_db, registry_db = (
         PostgresSchema(settings.url, f"tondo_bench_{name}", settings.password_file)
         for name in ("catalog", "gallery")
     )
-    _drop(catalog_at, gallery_at)  # a killed benchmark may have left them
+    _drop(catalog_db, registry_db)  # a killed benchmark may have left them
     try:
-        created = gallery.create_versions(catalog_at, gallery_at, _VERSIONS)
-        with SqlGallery(gallery_at, SystemClock(), read_only=True) as versions:
-            chance, times = random.Random(SEED), []
+        created = gallery.create_versions(catalog_db, registry_db, _VERSIONS)
+        with SqlGallery(registry_db, SystemClock(), read_only=True) as versions:
+            rng, times = random.Random(SEED), []
             for _ in range(_READS):
-                family = gallery.family_name(chance.randrange(_VERSIONS // gallery.PER_FAMILY))
-                number = chance.randint(1, gallery.PER_FAMILY)
+                family = gallery.family_name(rng.randrange(_VERSIONS // gallery.PER_FAMILY))
+                number = rng.randint(1, gallery.PER_FAMILY)
                 times.append(1_000 * _seconds(partial(versions.get, family, number)))
     finally:
-        _drop(catalog_at, gallery_at)
+        _drop(catalog_db, registry_db)
     return {
         "registry_errors": created["errors"],
         "registry_creations_per_s": created["creations_per_s"],

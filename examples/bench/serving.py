@@ -62,8 +62,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
     BadInput if it is too small.
     """
     requests = checked_size(size, REQUESTS, 1_000, "requests")
-    share = min(1.0, requests / REQUESTS)
-    for_p99 = max(2_000, round(share * 5_000))
+    scale = min(1.0, requests / REQUESTS)
+    p99_requests = max(2_000, round(scale * 5_000))
     cluster = running_cluster(platform)
     package, ours = _champion(platform), deployed_target(platform)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
@@ -75,16 +75,16 @@ def run(platform: Platform, size: int | None = None) -> Json:
             with running(baseline.command, baseline.ready) as process:
                 loops[name] = closed_loops(client, baseline.target, _SECONDS)
                 values |= _loaded(client, name, baseline.target, process, loops[name])
-        groups = serving_processes(cluster)  # now, as HAProxy starts anew when its routes change
+        groups = serving_processes(cluster)  # look up late: route changes restart HAProxy
         values |= sustained(client, ours, groups, requests)
         sizes = [process.memory_info().rss for process in groups["replicas"]]
         values["replica_memory_bytes"] = max(sizes)
         values |= by_format(client, _targets_of_rows(package, ours), groups["replicas"])
         with two_tiers(folder / "tiers", _BATCH) as tiers:
-            values |= flood(client, tiers, for_p99)
-        values |= by_replicas(client, folder / "counts", for_p99)
-    many = in_new_process(measure_models, max(100, round(share * _MODELS)))["values"]
-    answers = loops["ours"].values()
+            values |= flood(client, tiers, p99_requests)
+        values |= by_replicas(client, folder / "counts", p99_requests)
+    many = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
+    our_runs = loops["ours"].values()
     return report(
         "serving",
         seed=SEED,
@@ -96,8 +96,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 for connections, result in results.items()
             },
             **values,
-            "requests": sum(each["requests"] for each in answers) + values["open_loop_requests"],
-            "errors": sum(each["errors"] for each in answers) + values["open_loop_errors"],
+            "requests": sum(each["requests"] for each in our_runs) + values["open_loop_requests"],
+            "errors": sum(each["errors"] for each in our_runs) + values["open_loop_errors"],
             "many_models": many["models"],
             "many_models_p95_ms": many["p95_ms"],
             "cold_load_p99_ms": many["cold_p99_ms"],
@@ -115,7 +115,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def run_profile(platform: Platform) -> Json:
-    """Says what the deployed model's predictions spend CPU time on. Raises Unavailable."""
+    """Profiles the deployed model's CPU time. Raises Unavailable if the platform is down."""
     groups = serving_processes(running_cluster(platform))
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         values = profile(build_client(Path(folder)), deployed_target(platform), groups)
@@ -124,7 +124,7 @@ def run_profile(platform: Platform) -> Json:
 
 @dataclass(frozen=True, slots=True)
 class _Baseline:
-    """A server to compare with: its command, where it says that it is ready, and its requests."""
+    """A baseline server's command, readiness URL and load test target."""
 
     command: Sequence[str]
     ready: str
@@ -199,7 +199,7 @@ def sustained(
 ) -> Json:
     """Saturates the target with one in ``part`` requests, then sends all at half that rate.
 
-    ``groups`` are its processes.
+    ``groups`` holds the server's processes.
     """
     full = cost(lambda: saturated(client, target, requests // part, MOST), groups)
     rate = full.measured["requests_per_s"] / 2
@@ -227,7 +227,7 @@ def _stolen_s() -> float:
 
 
 def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
-    """The requests per second and latencies of ours ÷ those of the baselines."""
+    """Returns Tondo's throughput and latency relative to the baselines."""
     ours, bare = loops["ours"], loops["bare"]
     return {
         "throughput_vs_bare_1": ours[1]["requests_per_s"] / bare[1]["requests_per_s"],

@@ -113,14 +113,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """The lake and the log of what events are joined with."""
+    """The lake and event log of a joined source."""
 
     lake: MemoryLake
     log: EventLog
 
 
 class Worker:
-    """One partition's processor, driven like in its actor."""
+    """Drives one partition's stream processor the way its Ray actor does."""
 
     def __init__(
         self,
@@ -267,17 +267,17 @@ def _blocks(rows: Rows) -> list[pa.Table]:
 
 
 def _bare(rows: Rows) -> Measured:
-    """The baseline."""
-    texts = [orjson.dumps(row) for row in rows]
+    """Times the baseline: a plain loop with five running aggregates per card."""
+    messages = [orjson.dumps(row) for row in rows]
     cards: dict[str, tuple[int, float, float, float, float]] = {}
 
     def loop() -> None:
-        for text in texts:
-            row = orjson.loads(text)
+        for message in messages:
+            row = orjson.loads(message)
             amount = row["amount"]
-            number, sum_, _, most, _ = cards.get(row["card"], (0, 0.0, 0.0, amount, amount))
+            number, sum_, _, peak, _ = cards.get(row["card"], (0, 0.0, 0.0, amount, amount))
             number, sum_ = number + 1, sum_ + amount
-            cards[row["card"]] = number, sum_, sum_ / number, max(most, amount), amount
+            cards[row["card"]] = number, sum_, sum_ / number, max(peak, amount), amount
 
     return measured(loop)[1]
 

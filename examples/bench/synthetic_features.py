@@ -1,4 +1,4 @@
-"""Synthetic online features for benchmarks: those of the flights example, and fifty of a card.
+"""Synthetic online features for benchmarks: the flights example and 50 card features.
 
 There are as many flights as New York's airports have in a day, with the example's views, entities
 and windows. Every view has a tail up to six hours ago, and a head with the rest.
@@ -28,7 +28,7 @@ from tondo.features.values.dtypes import to_arrow
 
 _DAYS, _HEAD_HOURS = 8, 6
 _HEARD = 3_600_000_000
-"""The streams are at rest, so replicas would soon take their silence (µs) for a failure."""
+"""How far ahead to date heartbeats (µs), so idle streams are not treated as failed."""
 _WINDOWS_H = (1, 3, 24, 72, 168)
 _ABOVE = (0.0, 10.0, 20.0, 40.0, 80.0)
 _ENTITIES = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "card": 1_000}
@@ -43,12 +43,12 @@ def flights_plan(views: int | None = None) -> ServicePlan:
 
 
 def fifty_plan() -> ServicePlan:
-    """Fifty features of a card, half of them over windows."""
+    """Returns a plan with 50 card features, half of them windowed."""
     features: dict[str, Aggregation] = {}
     for name, aggregation in AGGREGATIONS.items():
         features |= {f"{name}_{width}h": aggregation.over(hours(width)) for width in _WINDOWS_H}
         features |= {
-            f"{name}_above_{least:.0f}": aggregation.where(amount > least) for least in _ABOVE
+            f"{name}_above_{limit:.0f}": aggregation.where(amount > limit) for limit in _ABOVE
         }
     view = FeatureView("fifty", entity=VIEW.entity, source=SOURCE, features=features)
     return resolve(Library.from_definitions([view, FeatureService("fifty", [view])]), "fifty")

@@ -22,7 +22,7 @@ SOURCE = Source("taps", table="lake.taps", stream="taps", event_time="at", avail
                 schema={"card": str, "amount": float, "at": "time", "known": "time"})  # fmt: skip
 TOPIC = Source("taps", table="lake.taps", stream="kafka://bench/taps", event_time="at",
                schema={"card": str, "amount": float, "at": "time"})  # fmt: skip
-"""The same payments in a topic of others, which does not say when they became known."""
+"""The payments source as an external Kafka topic, which has no availability time."""
 amount = col("amount")
 AGGREGATIONS = {"count": count(), "sum": sum_(amount), "mean": mean(amount),
                 "max": max_(amount), "last": last(amount)}  # fmt: skip

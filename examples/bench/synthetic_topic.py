@@ -24,7 +24,7 @@ _FIRST_SCHEMA = b"\0\0\0\0\1"
 
 
 def encoders() -> dict[str, Encode]:
-    """How producers write a payment, by format. Avro needs the extra ``kafka``."""
+    """Returns payment encoders by format. Avro requires the ``kafka`` extra."""
     if find_spec("fastavro") is None:
         return {"json": orjson.dumps}
     from fastavro import parse_schema, schemaless_writer
@@ -32,8 +32,8 @@ def encoders() -> dict[str, Encode]:
     schema = parse_schema(_SCHEMA)
 
     def avro(row: dict[str, Any]) -> bytes:
-        schemaless_writer(written := BytesIO(), schema, row)
-        return _FIRST_SCHEMA + written.getvalue()
+        schemaless_writer(buffer := BytesIO(), schema, row)
+        return _FIRST_SCHEMA + buffer.getvalue()
 
     return {"json": orjson.dumps, "avro": avro}
 
@@ -49,7 +49,7 @@ class PaymentsRegistry(Registry):
 
 
 class Messages(Reader):
-    """Implements the reader of a topic for messages in memory, from after the topic's history."""
+    """An in-memory topic reader that starts after the topic's history."""
 
     def __init__(self, rows: Rows, encode: Encode) -> None:
         self.rest = [encode({name: row[name] for name in _TYPES}) for row in reversed(rows)]
@@ -62,11 +62,11 @@ class Messages(Reader):
         return 0, self._offset + len(self.rest)
 
     def go_to(self, positions: Mapping[int, int]) -> None:
-        """There is only one place to read."""
+        """Does nothing: this reader cannot seek."""
 
     def read(self, limit: int, seconds: float) -> Sequence[Message]:
-        first, self._offset = self._offset, self._offset + min(limit, len(self.rest))
-        return [Message(0, n, 0, False, b"", self.rest.pop()) for n in range(first, self._offset)]
+        start, self._offset = self._offset, self._offset + min(limit, len(self.rest))
+        return [Message(0, n, 0, False, b"", self.rest.pop()) for n in range(start, self._offset)]
 
     def is_at_end(self) -> bool:
         return True
@@ -75,4 +75,4 @@ class Messages(Reader):
         """Does nothing: the benchmark reads no metrics."""
 
     def close(self) -> None:
-        """There is no connection."""
+        """Does nothing: there is no connection to close."""

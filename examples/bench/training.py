@@ -35,7 +35,7 @@ _PARAMETERS = {"objective": "binary:logistic", "max_depth": 6, "learning_rate": 
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Trains with both; ``size`` is the number of rows.
+    """Trains with Ray Train and with plain XGBoost; ``size`` is the number of rows.
 
     Raises Unavailable if the platform is not up, BadInput below 1,000 rows.
     """
@@ -116,7 +116,7 @@ def _job(folder: Path, rows: int) -> TrainingJob:
 
 @dataclass(frozen=True, slots=True)
 class _Duration:
-    """The seconds of a training, and of one round."""
+    """A training run's total time and time per round, in seconds."""
 
     seconds: float
     round_seconds: float
@@ -131,7 +131,7 @@ class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
         self._finished: list[tuple[float, int]] = []
 
     def note(self, rounds: int) -> None:
-        """Records that so many rounds are done; repeated reports are ignored."""
+        """Records the number of completed rounds, ignoring duplicates."""
         if not self._finished or rounds > self._finished[-1][1]:
             self._finished.append((time.perf_counter(), rounds))
 

@@ -1,4 +1,4 @@
-"""Compares a network and a search for settings with plain loops in PyTorch and Optuna."""
+"""Compares neural network training and tuning with plain PyTorch and Optuna loops."""
 
 from __future__ import annotations
 
@@ -77,10 +77,10 @@ def _plain_network(job: TrainingJob) -> None:
 
 
 def compare_search(job: TrainingJob, folder: Path) -> Json:
-    """The seconds of a search for the best settings, and of Optuna in a plain loop.
+    """Times a hyperparameter search against a plain Optuna loop.
 
-    All trials have as many rounds. Ours includes the journal and the repetitions that measure the
-    noise.
+    All trials run the same number of rounds. Tondo's time includes journaling and the repeated
+    trials that estimate noise.
     """
     import optuna  # noqa: F401 - both need it, and the first would have to load it
 
@@ -99,7 +99,7 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
 
 
 class _Slow(LocalTrainer):
-    """Adds ten seconds to every training, in which it needs no processor."""
+    """A trainer that sleeps for ten seconds before each training run."""
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
         time.sleep(_SLOW_S)
@@ -107,7 +107,7 @@ class _Slow(LocalTrainer):
 
 
 def compare_slow_search(job: TrainingJob, folder: Path) -> Json:
-    """The seconds of a search on the cluster, and of a plain loop.
+    """Times a search on the cluster against a sequential loop.
 
     The trials sleep for ten seconds, so that the loop's time is known without running it.
     """

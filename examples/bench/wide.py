@@ -1,4 +1,4 @@
-"""Brings a view with 1,000 features online, beside the join of the same features.
+"""Compares materializing a view of 1,000 features with joining the same features.
 
 The view has five aggregations of 50 columns over four windows. The events span the longest window,
 with five for each entity, and the join has a row for each event. Both run in their own process.
@@ -54,7 +54,7 @@ VIEW = FeatureView(
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs both; ``size`` is the number of events. Raises BadInput below 100."""
+    """Joins and materializes ``size`` events. Raises BadInput below 100."""
     events = checked_size(size, EVENTS, 100)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:
         folder = Path(name)

@@ -1,4 +1,4 @@
-"""Measures the processes of which a platform has only one: they limit it as a whole.
+"""Benchmarks the single-writer processes that limit a platform's total throughput.
 
 ``events`` checks and appends what clients send over HTTP. ``predictions`` converts the log of all
 replicas to columns and commits it to the lake. Both run in this process, on temporary data.
@@ -33,7 +33,7 @@ COUNT, TOGETHER = 50_000, 100
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The CPU microseconds for one of many, and the bytes that it takes where it is kept."""
+    """The CPU time (µs) and storage (bytes) per record written."""
 
     cpu_us: float
     bytes: float
@@ -74,15 +74,15 @@ def _installed(platform: Platform, home: Path) -> Platform:
     return installation
 
 
-def _events(platform: Platform, count: int, together: int = TOGETHER) -> Written:
+def _events(platform: Platform, count: int, batch_size: int = TOGETHER) -> Written:
     payments = Payments(SystemClock(), TOGETHER).rows(count)
     rows = [row | {"at": written(row["at"])} for row in payments]
-    bodies = [orjson.dumps(rows[at : at + together]) for at in range(0, count, together)]
+    bodies = [orjson.dumps(rows[at : at + batch_size]) for at in range(0, count, batch_size)]
     intake = EventIntake(platform)
     intake.push(SOURCE.name, bodies[0], lines=False)
     cost = measured(lambda: [intake.push(SOURCE.name, body, lines=False) for body in bodies])[1]
     size = sum(file.stat().st_size for file in platform.home.log.rglob("*") if file.is_file())
-    return Written(1e6 * cost.cpu_s / count, size / (count + together))
+    return Written(1e6 * cost.cpu_s / count, size / (count + batch_size))
 
 
 def _predictions(folder: Path, count: int) -> Written:

@@ -1,4 +1,4 @@
-"""Repeats requests, so that each cache between the replicas and the store answers some of them."""
+"""Repeats requests to exercise every cache between the replicas and the online store."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ _FAILED = "failed"
 
 @dataclass(frozen=True, slots=True)
 class CachesUsed(Result):
-    """How many features each tier had, by round; ``idle`` are the caches that had none."""
+    """The features served by each tier in each round; ``idle`` lists caches with no hits."""
 
     tiers: Mapping[str, Mapping[str, int]]
     idle: Sequence[str]
 
     @property
     def held(self) -> bool:
-        """Whether every cache had something, and every request was answered."""
+        """Whether every cache had a hit and every request succeeded."""
         return not self.idle and not any(_FAILED in tiers for tiers in self.tiers.values())
 
     @property
@@ -63,21 +63,21 @@ def use_caches(stage: Stage, period: Period) -> CachesUsed:
             tiers["after four, with an empty Redis"] = _asked(client, bodies, end + 4 * MINUTE)
     caches = {"L1": online.cache_s, "L2": redis, "cache actor": online.cache_actors}
     used = {tier for counts in tiers.values() for tier in counts}
-    return CachesUsed(tiers, [name for name, there in caches.items() if there and name not in used])
+    return CachesUsed(tiers, [name for name, is_on in caches.items() if is_on and name not in used])
 
 
 def _asked(client: httpx.Client, bodies: Sequence[Body], at: int) -> dict[str, int]:
-    """The tiers that had the features, if the requests are sent as of a time (UTC µs)."""
+    """Sends the requests as of ``at`` (UTC µs) and counts the features served by each tier."""
     tiers = Counter[str]()
     for body in bodies:
-        answer = client.post(
+        response = client.post(
             f"/v1/models/{FAMILY}/predict",
             params={"explain": "1"},
             json={**body, "at": written(at)},
         )
-        if answer.status_code != 200:
+        if response.status_code != 200:
             tiers[_FAILED] += 1
             continue
-        (features,) = answer.json()["provenance"]
+        (features,) = response.json()["provenance"]
         tiers.update(feature["tier"] for feature in features.values() if feature["tier"])
     return dict(tiers)

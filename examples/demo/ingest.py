@@ -20,7 +20,7 @@ from tondo.features.offline.ingest import IngestReport
 
 @dataclass(frozen=True, slots=True)
 class Defined(Result):
-    """The number of resources in the project, and of those that were new or changed."""
+    """The number of resources in the project, and how many were new or changed."""
 
     resources: int
     changed: int

@@ -42,7 +42,7 @@ class Trained(Result):
     @property
     def held(self) -> bool:
         """Whether the features beat both baselines."""
-        return all(self.auc[name] > self.auc[poor] for name, (poor, _) in BASELINES.items())
+        return all(self.auc[name] > self.auc[base] for name, (base, _) in BASELINES.items())
 
     @property
     def lines(self) -> tuple[str, ...]:
@@ -50,9 +50,9 @@ class Trained(Result):
         state = "champion" if self.promoted else "registered"
         return (
             *(
-                f"AUC {self.auc[name]:.4f} with features, {self.auc[poor]:.4f} from the request "
+                f"AUC {self.auc[name]:.4f} with features, {self.auc[base]:.4f} from the request "
                 f"alone ({condition})"
-                for name, (poor, condition) in BASELINES.items()
+                for name, (base, condition) in BASELINES.items()
             ),
             f"{FAMILY}:{self.version} ({self.digest[:12]}) is {state}: {self.why}",
             f"report: {self.report}",
@@ -61,7 +61,7 @@ class Trained(Result):
 
 @dataclass(frozen=True, slots=True)
 class Compared(Result):
-    """The seconds of Ray Train and of plain XGBoost on the same files, and the validation AUC.
+    """Training times for Ray Train and plain XGBoost, and the validation AUC.
 
     Missing the goal is not a failure.
     """
@@ -74,11 +74,11 @@ class Compared(Result):
     @property
     def lines(self) -> tuple[str, ...]:
         """Both durations and their difference."""
-        more = self.ray_seconds - self.plain_seconds
-        goal = "within" if more <= _GOAL_S else "beyond"
+        overhead = self.ray_seconds - self.plain_seconds
+        goal = "within" if overhead <= _GOAL_S else "beyond"
         return (
             f"XGBoost on Ray Train {self.ray_seconds:.1f} s, plain {self.plain_seconds:.1f} s: "
-            f"{more:+.1f} s, {goal} the goal of {_GOAL_S:.0f} s",
+            f"{overhead:+.1f} s, {goal} the goal of {_GOAL_S:.0f} s",
         )
 
 
@@ -95,7 +95,7 @@ def learn(stage: Stage) -> Trained:
 
 
 def trained(job: Mapping[str, Any]) -> Trained:
-    """The result of a training job."""
+    """Converts a training job's output to a step result."""
     baselines = {name: float(value or 0.0) for name, value in job["baselines"].items()}
     return Trained(
         version=job["version"],

@@ -1,4 +1,4 @@
-"""Measures the memory of all processes of the demo, and its peak."""
+"""Tracks the peak memory of all demo processes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tondo.app.installation.cluster import read_cluster
 
 @dataclass(slots=True)
 class Peak:
-    """The most memory so far, in bytes."""
+    """The peak memory so far, in bytes."""
 
     bytes: int = 0
 
@@ -42,7 +42,7 @@ def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[Peak]:
 
 
 def memory_of_all(cluster_file: Path) -> int:
-    """The bytes of this process, its children and the cluster that a file describes."""
+    """Returns the total memory (bytes) of this process, its children and the cluster."""
     me = psutil.Process()
     processes = {me, *me.children(recursive=True)}
     try:

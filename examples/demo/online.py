@@ -92,21 +92,21 @@ def serve(stage: Stage, up_since: float, period: Period) -> Serving:
 
     ``up_since`` is when ``up`` began, on the monotonic clock.
     """
-    began = time.monotonic()
-    answer, steady_s = first_answer(stage, period)
+    started = time.monotonic()
+    response, steady_s = first_answer(stage, period)
     ended = time.monotonic()
     return Serving(
-        version=answer.version,
-        prediction=answer.prediction,
-        level=answer.level,
-        problem=answer.problem,
-        steady_s=steady_s - began,
+        version=response.version,
+        prediction=response.prediction,
+        level=response.level,
+        problem=response.problem,
+        steady_s=steady_s - started,
         since_up_s=ended - up_since,
     )
 
 
 def first_answer(stage: Stage, period: Period) -> tuple[Answer, float]:
-    """The champion's first answer, and the time from which it was served (monotonic, s)."""
+    """Returns the champion's first prediction and when serving started (monotonic, s)."""
     (request,) = first_requests(stage, period, 1, period.start)
     wait_until_served(stage)
     steady = time.monotonic()
@@ -121,13 +121,13 @@ def wait_until_served(stage: Stage) -> int:
     if champion is None:
         raise Unavailable(f"{FAMILY} has no champion", "See the report of its training run.")
 
-    limit = time.monotonic() + _STEADY_S
+    deadline = time.monotonic() + _STEADY_S
     while True:
         with stage.platform.catalog() as catalog:
             stored = catalog.get("Deployment", DEPLOYMENT)
         if serves(stored, champion):
             return champion
-        if time.monotonic() > limit:
+        if time.monotonic() > deadline:
             ready = stored.status.condition("Ready")
             message = f": {ready.message}" if ready and ready.message else ""
             phase, address = stored.status.phase or "Pending", stored.resource.address

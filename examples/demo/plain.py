@@ -12,7 +12,7 @@ from tondo.training.dataset import read_split
 
 
 def read_matrices(train: Path, validate: Path, threads: int) -> tuple[Any, Any]:
-    """The files of a training job as XGBoost needs them."""
+    """Loads the training and validation files as XGBoost matrices."""
     matrix, label = read_split(train)
     quantiles = xgboost.QuantileDMatrix(matrix, label=label, nthread=threads)
     matrix, label = read_split(validate)

@@ -58,7 +58,7 @@ class ReplayClock:
 
 @dataclass(frozen=True, slots=True)
 class Replayed(Result):
-    """The period, its events by stream, and the counted answers."""
+    """The replayed period, event counts by stream, and response statistics."""
 
     period: Period
     events: Mapping[str, int]
@@ -85,7 +85,7 @@ class Replayed(Result):
 
 
 def period_after(logs: Logs, days: int) -> Period:
-    """The next days after the events in the logs, since a stream cannot go back.
+    """Returns the period after the last logged event, since streams cannot be rewound.
 
     Raises BadInput at the end of the year.
     """
@@ -158,18 +158,18 @@ def play(
 ) -> Replayed:
     """Replays each turn: appends its events, waits for the workers, then sends its request."""
     before = {name: log.end(0) for name, log in logs.items()}
-    answers: list[Answer] = []
+    responses: list[Answer] = []
     for turn in story:
         append(turn.events, logs, clock)
         moment = turn.request.at if turn.request else period.end
         clock.reach(moment)
         catch_up({name: log.end(0) for name, log in logs.items()}, moment)
         if turn.request is not None:
-            answers.append(predict(turn.request.body()))
-            done, hours = ((end - period.start) // HOUR for end in (moment, period.end))
-            advance(f"replay: {clock_text(moment)}", done, hours)
+            responses.append(predict(turn.request.body()))
+            elapsed, hours = ((end - period.start) // HOUR for end in (moment, period.end))
+            advance(f"replay: {clock_text(moment)}", elapsed, hours)
     events = {name: log.end(0) - before[name] for name, log in logs.items()}
-    return Replayed(period, events, tally(answers))
+    return Replayed(period, events, tally(responses))
 
 
 def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
@@ -201,7 +201,7 @@ def _workers(stage: Stage, logs: Logs) -> CatchUp:
             ray.get(calls, timeout=_PATIENCE_S)
         except GetTimeoutError:
             raise Unavailable(
-                f"the stream workers did not answer in {_PATIENCE_S:g} s", "Run tondo status."
+                f"the stream workers did not respond within {_PATIENCE_S:g} s", "Run tondo status."
             ) from None
 
     return catch_up

@@ -65,7 +65,7 @@ class Report:
         return f"{result}; {self.seconds / 60:.1f} minutes, peak memory {memory}"
 
     def data(self) -> dict[str, Any]:
-        """JSON-able data."""
+        """Returns the report as JSON-serializable data."""
         return {
             "held": self.held,
             "seconds": round(self.seconds, 3),
@@ -76,14 +76,14 @@ class Report:
 
 
 def failed(name: str, error: Exception, seconds: float) -> Step:
-    """The step that ended with this error."""
+    """Builds the report entry for a step that raised an error."""
     if isinstance(error, TondoError):
-        what, hint, trace = error.what, error.hint, ""
+        message, hint, trace = error.what, error.hint, ""
     else:
-        what, hint = f"{type(error).__name__}: {error}", "See the traceback in demo.json."
+        message, hint = f"{type(error).__name__}: {error}", "See the traceback in demo.json."
         trace = "".join(traceback.format_exception(error))
-    lines = (what, *([f"Hint: {hint}"] if hint else []))
-    return Step(name, False, lines, seconds, {"error": what, "trace": trace})
+    lines = (message, *([f"Hint: {hint}"] if hint else []))
+    return Step(name, False, lines, seconds, {"error": message, "trace": trace})
 
 
 def as_markdown(report: Report) -> str:
@@ -139,5 +139,5 @@ def write_report(report: Report, folder: Path) -> tuple[Path, Path]:
 
 
 def gigabytes(count: int) -> str:
-    """Bytes as GB with one digit."""
+    """Formats a byte count as GB with one decimal place."""
     return f"{count / 1e9:.1f} GB"

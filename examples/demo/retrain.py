@@ -1,4 +1,4 @@
-"""Checks December for drift, and retrains the model if a rule decides so."""
+"""Checks December for drift, and retrains the model if a rule triggers."""
 
 from __future__ import annotations
 
@@ -46,9 +46,10 @@ ROLLOUT = {
     "min_requests": 10,
     "abort_if": {"scores": 3, "late": 1},
 }
-"""The new version first scores the requests, then answers a quarter of them, then all.
+"""The new version runs in shadow mode, then serves 25% of traffic, then 100%.
 
-It learned from other months, so its scores may differ. A small machine may answer late meanwhile.
+The limits are loose: it was trained on different months, so its scores may differ, and a small
+machine may respond slowly during the rollout.
 """
 _SHOWN, _REQUESTS = 5, 100
 
@@ -70,20 +71,20 @@ class Drifted(Result):
         """The number of drifted columns, those that drifted most, and the decisions."""
         drift = self.drift
         window = " to ".join(clock_text(read_moment(drift[end])) for end in ("from", "until"))
-        most = [f"{column['column']} {column['psi']:.2f}" for column in drift["columns"][:_SHOWN]]
+        top = [f"{column['column']} {column['psi']:.2f}" for column in drift["columns"][:_SHOWN]]
         return (
             f"{window}: {drift['rows']:,} flights compared with the training data of version "
             f"{drift['version']}; {len(drift['drifted'])} of {drift['compared']} columns drifted",
-            f"highest drift (PSI): {', '.join(most)}",
+            f"highest drift (PSI): {', '.join(top)}",
             *(f"rule {name}: {of['kind']}: {of['why']}" for name, of in self.decisions.items()),
         )
 
 
 @dataclass(frozen=True, slots=True)
 class Retrained(Result):
-    """A retraining under load: the new version, if any, and the answers in the meantime.
+    """The result of retraining under load: the new version, if any, and response statistics.
 
-    ``phases`` are those in which the new version took over.
+    ``phases`` lists the rollout phases that the new version went through.
     """
 
     why: str
@@ -94,7 +95,7 @@ class Retrained(Result):
 
     @property
     def held(self) -> bool:
-        """Whether no request failed, and the new champion answers."""
+        """Whether no request failed and the new champion is being served."""
         new = self.trained
         is_served = new is None or not new.promoted or self.champion == new.version
         return is_served and self.answers.requests > 0 and not self.answers.failures
@@ -128,17 +129,17 @@ def find_drift(stage: Stage) -> Drifted:
 
 
 def retrain(stage: Stage, drifted: Drifted, period: Period) -> Retrained:
-    """Retrains if a rule decided so, while requests continue in the background."""
+    """Retrains if a rule triggered, while requests continue in the background."""
     requests = first_requests(stage, period, _REQUESTS, period.end)
     events_before = _set_rollout(stage)
-    why = {name: decision["why"] for name, decision in drifted.decisions.items()}
+    reasons = {name: decision["why"] for name, decision in drifted.decisions.items()}
     rules = [name for name, of in drifted.decisions.items() if of["kind"] == Retrain.__name__]
     new = None
     with open_model(stage.platform, FAMILY) as predict:
         traffic = Background(predict, requests).start()
         try:
             if rules:
-                reason = because(rules[0], Retrain(why[rules[0]]))
+                reason = because(rules[0], Retrain(reasons[rules[0]]))
                 request = RunRequest(FAMILY, SETTINGS, project=PROJECT, promote=True, why=reason)
                 new = trained(submit(stage.platform, request, stage.advance))
             champion = wait_until_served(stage)
@@ -148,7 +149,9 @@ def retrain(stage: Stage, drifted: Drifted, period: Period) -> Retrained:
     with stage.platform.catalog() as catalog:
         events = catalog.events("Deployment", DEPLOYMENT)[events_before:]
     return Retrained(
-        why=why[rules[0]] if rules else "; ".join(why.values()) or "no rule uses this monitor",
+        why=reasons[rules[0]]
+        if rules
+        else "; ".join(reasons.values()) or "no rule uses this monitor",
         trained=new,
         champion=champion,
         answers=answers,

@@ -1,4 +1,4 @@
-"""What the steps of the demo share: the installation, names and dates."""
+"""The context, names and dates shared by the demo steps."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Stage:
 
 
 def micros(moment: datetime) -> int:
-    """A zoned time in UTC µs."""
+    """Converts a timezone-aware datetime to UTC microseconds."""
     return (moment - _EPOCH) // timedelta(microseconds=1)
 
 
@@ -69,7 +69,7 @@ def in_new_york(moment: int) -> datetime:
 
 
 def clock_text(moment: int) -> str:
-    """UTC µs as text in New York time."""
+    """Formats UTC microseconds as New York local time."""
     return f"{in_new_york(moment):%-d %B %Y %H:%M}"
 
 

@@ -97,16 +97,16 @@ def start(stage: Stage) -> Started:
 
 def restart(stage: Stage, period: Period) -> Restarted:
     """Restarts the platform, which then serves the same model again from its state on disk."""
-    began = time.monotonic()
+    started = time.monotonic()
     down(stage.platform, stage.advance)
     stopped = time.monotonic()
     up(stage.platform, None, stage.advance)
-    answer, _ = first_answer(stage, period)
+    response, _ = first_answer(stage, period)
     return Restarted(
-        down_s=stopped - began,
+        down_s=stopped - started,
         answered_s=time.monotonic() - stopped,
-        version=answer.version,
-        problem=answer.problem,
+        version=response.version,
+        problem=response.problem,
     )
 
 

@@ -64,10 +64,11 @@ def run_demo(
     quick: bool = False,
     retrains: bool = True,
 ) -> Report:
-    """Runs all steps, stops the platform if it was down before, and writes the report.
+    """Runs all steps, stops the platform if the demo started it, and writes the report.
 
-    ``tell`` receives each finished step. With ``quick``, the first prediction is the last step;
-    unless it ``retrains``, the check of the served features. Raises BadInput for less than one day.
+    ``tell`` is called with each finished step. With ``quick``, the demo stops after the first
+    prediction. If ``retrains`` is false, it stops after verifying the served features. Raises
+    BadInput if ``days`` is less than 1.
     """
     if days < 1:
         raise BadInput(f"cannot replay {days} days", "Replay at least one day.")

@@ -24,7 +24,7 @@ _IN_A_ROW = 10
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The answer to one request; ``ms`` is its latency, ``problem`` is empty if it succeeded."""
+    """A prediction response; ``ms`` is its latency and ``problem`` is empty on success."""
 
     ms: float
     version: int = 0
@@ -38,7 +38,7 @@ Predict = Callable[[Body], Answer]
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """Counted answers; ``undegraded`` had degradation level 0."""
+    """Response statistics; ``undegraded`` counts responses at degradation level 0."""
 
     requests: int
     failures: int
@@ -50,7 +50,7 @@ class Tally:
 
 
 def tally(answers: Sequence[Answer]) -> Tally:
-    """Counts answers."""
+    """Summarizes responses as counts and latency percentiles."""
     good = [answer for answer in answers if not answer.problem]
     p50, p95 = np.percentile([answer.ms for answer in good], [50, 95]) if good else (0.0, 0.0)
     problems = Counter(answer.problem for answer in answers if answer.problem)
@@ -117,9 +117,9 @@ class Background:
         return tally(self._answers)
 
     def wait_for(self, version: int, seconds: float = 15.0) -> None:
-        """Waits until that version has answered ten times in a row, or the time is over."""
-        limit = time.monotonic() + seconds
-        while time.monotonic() < limit and not self._stop.wait(self._interval_s):
+        """Waits until ``version`` serves ten consecutive requests or the timeout expires."""
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline and not self._stop.wait(self._interval_s):
             last = self._answers[-_IN_A_ROW:]
             if len(last) == _IN_A_ROW and all(answer.version == version for answer in last):
                 return

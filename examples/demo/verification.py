@@ -14,7 +14,7 @@ from tondo.examples.demo.stage import SERVICE, Stage
 
 @dataclass(frozen=True, slots=True)
 class Verified(Result):
-    """Rows and values that were compared at the positions they were served from, with differences.
+    """The result of recomputing served features at the stream positions they were read from.
 
     ``differences_at_q`` counts values that events in flight would have changed: a matter of
     freshness, not an error. ``gap`` has statistics of the time from position to request, µs.
@@ -53,7 +53,7 @@ def verify(stage: Stage) -> Verified:
 
 
 def verified(check: Mapping[str, Any], landed: Mapping[str, int]) -> Verified:
-    """The result of the check."""
+    """Converts the output of ``tondo features check`` to a step result."""
     return Verified(
         rows=int(check["rows"]),
         values=int(check["values"]),

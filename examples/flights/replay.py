@@ -75,18 +75,18 @@ def turns(folder: Path, first: datetime, end: datetime) -> Iterator[Turn]:
     yield Turn(tuple(waiting), None)
 
 
-def _in_order(folder: Path, first: int, end: int) -> Iterator[Event | Request]:
+def _in_order(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
     # For equal times, heapq.merge takes the first iterable, so requests come before events.
-    events = [_events(folder, stream, first, end) for stream in STREAMS]
-    return heapq.merge(_requests(folder, first, end), *events, key=_when)
+    events = [_events(folder, stream, start, end) for stream in STREAMS]
+    return heapq.merge(_requests(folder, start, end), *events, key=_when)
 
 
 def _when(moment: Event | Request) -> int:
     return moment.at
 
 
-def _requests(folder: Path, first: int, end: int) -> Iterator[Event | Request]:
-    for row in _rows(folder / "flights.parquet", "departed_at", first, end):
+def _requests(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
+    for row in _rows(folder / "flights.parquet", "departed_at", start, end):
         yield Request(
             at=row["departed_at"],
             flight_id=row["flight_id"],
@@ -96,17 +96,17 @@ def _requests(folder: Path, first: int, end: int) -> Iterator[Event | Request]:
         )
 
 
-def _events(folder: Path, stream: str, first: int, end: int) -> Iterator[Event | Request]:
+def _events(folder: Path, stream: str, start: int, end: int) -> Iterator[Event | Request]:
     known_at = STREAMS[stream]
-    for row in _rows(folder / f"{stream}.parquet", known_at, first, end):
+    for row in _rows(folder / f"{stream}.parquet", known_at, start, end):
         yield Event(row[known_at], stream, row)
 
 
-def _rows(path: Path, time: str, first: int, end: int) -> list[dict[str, Any]]:
+def _rows(path: Path, time: str, start: int, end: int) -> list[dict[str, Any]]:
     """The rows of a period, which are sorted by that time; times are UTC µs."""
     table = _times_as_integers(pq.read_table(path))
-    chosen = pc.and_(pc.greater_equal(table[time], first), pc.less(table[time], end))
-    return list(table.filter(chosen).to_pylist())
+    mask = pc.and_(pc.greater_equal(table[time], start), pc.less(table[time], end))
+    return list(table.filter(mask).to_pylist())
 
 
 def _times_as_integers(table: pa.Table) -> pa.Table:

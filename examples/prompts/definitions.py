@@ -1,4 +1,4 @@
-"""Prompts with what they turned out to be, and the text of a new one."""
+"""A source of labeled prompts, and a request view for the prompt to classify."""
 
 from tondo.features import FeatureService, RequestView, Source, col
 

@@ -25,9 +25,9 @@ def prepare(path: Path) -> int:
             "id": row.id,
             "text": row.text,
             "label": row.label,
-            "seen_at": START + timedelta(hours=place),
+            "seen_at": START + timedelta(hours=index),
         }
-        for place, row in enumerate(load_corpus())
+        for index, row in enumerate(load_corpus())
     ]
     pq.write_table(pa.Table.from_pylist(rows), path)
     return len(rows)

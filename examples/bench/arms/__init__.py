@@ -1,1 +1,1 @@
-"""What benchmarks run in processes of their own: parts of Tondo, and baselines."""
+"""Tondo components and baselines that the benchmarks run in separate processes."""

@@ -22,16 +22,16 @@ def bare_app(model: str) -> Any:
     names = session.get_inputs()[0].name, session.get_outputs()[-1].name
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
-        body, is_whole = b"", False
-        while not is_whole:  # large requests arrive in parts
+        body, is_complete = b"", False
+        while not is_complete:  # large requests arrive in parts
             message = await receive()
-            body, is_whole = body + message["body"], not message.get("more_body", False)
+            body, is_complete = body + message["body"], not message.get("more_body", False)
         rows = np.array(orjson.loads(body)["features"], dtype=np.float32, ndmin=2)
         scores = session.run([names[1]], {names[0]: rows})[0]
-        answer = orjson.dumps({"predictions": scores.reshape(len(rows), -1)[:, -1].tolist()})
-        headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(answer))]
+        output = orjson.dumps({"predictions": scores.reshape(len(rows), -1)[:, -1].tolist()})
+        headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(output))]
         await send({"type": "http.response.start", "status": 200, "headers": headers})
-        await send({"type": "http.response.body", "body": answer})
+        await send({"type": "http.response.body", "body": output})
 
     return app
 

@@ -1,4 +1,4 @@
-"""The least that a server can do, as an upper bound; for uvicorn and for Ray Serve."""
+"""A minimal ASGI app that sets the upper bound for uvicorn and Ray Serve throughput."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _HEADERS = [(b"content-type", b"application/json"), (b"content-length", b"%d" % 
 
 
 async def echo(scope: Any, receive: Any, send: Any) -> None:
-    """Reads the body and returns a constant answer."""
+    """Reads the request body and sends a constant response."""
     if scope["type"] != "http":
         return
     while (await receive()).get("more_body", False):

@@ -20,7 +20,7 @@ from feast.types import Float64
 
 
 def store_of(folder: Path, columns: list[str]) -> FeatureStore:
-    """A store with one view over the folder's events."""
+    """Creates a Feast store with one view over the folder's events."""
     config = RepoConfig(
         project="events",
         provider="local",

@@ -26,7 +26,7 @@ from tondo.serving.web.shell import FastLane
 
 KEY = "bench-key"
 MODELS = {"m": "/64/20", "short": "/8/20", "burst": "/64/0"}
-"""Public names, with the number of words and the interval (ms) of their streams."""
+"""Maps model names to upstream paths, which encode word count and interval (ms)."""
 _NAMESPACE = "tondo-bench"
 
 
@@ -90,7 +90,7 @@ def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
 
     from tondo.genai_gateway.on_ray import deploy, start_ledger
 
-    port, first, before = free_port(), free_port(), dict(os.environ)
+    port, min_port, saved_env = free_port(), free_port(), dict(os.environ)
     os.environ.update(
         importing_tondo(os.environ)
         | serve_environment(
@@ -98,7 +98,7 @@ def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
             metrics_port=free_port(),
             stats_port=free_port(),
             fallback_ports=(free_port(), free_port()),
-            ports=(first, first + 200),
+            ports=(min_port, min_port + 200),
         )
     )
     os.environ.pop("RAY_ADDRESS", None)
@@ -114,4 +114,4 @@ def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
         serve.shutdown()
         ray.shutdown()
         os.environ.clear()
-        os.environ.update(before)
+        os.environ.update(saved_env)

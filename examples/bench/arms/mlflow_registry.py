@@ -1,4 +1,4 @@
-"""MLflow's registry in SQLite, with the same creators and a search by tag.
+"""Baseline: concurrent writes and tag searches on MLflow's SQLite model registry.
 
 MLflow needs other versions of some packages, so this file runs in MLflow's own environment and does
 not import Tondo:
@@ -21,10 +21,10 @@ FAMILIES, TEAMS, SEARCHES = 25, 50, 50
 
 
 def main(versions: int, creators: int) -> None:
-    """Creates versions of some models at the same time, searches, and prints the result as JSON."""
+    """Creates model versions concurrently, searches them, and prints the results as JSON."""
     with tempfile.TemporaryDirectory() as folder:
-        place = f"sqlite:///{folder}/mlflow.db"
-        client = MlflowClient(tracking_uri=place, registry_uri=place)
+        uri = f"sqlite:///{folder}/mlflow.db"
+        client = MlflowClient(tracking_uri=uri, registry_uri=uri)
         for number in range(FAMILIES):
             client.create_registered_model(f"family{number}")
 

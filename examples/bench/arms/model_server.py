@@ -1,8 +1,7 @@
-"""A model server without latency; run it as a module with PORT.
+"""A zero-latency stub LLM server. Run it as a module with the port as its argument.
 
-It answers chat completions in the OpenAI schema, at once or streamed. The path starts with the
-number of words of a stream and the milliseconds between them: ``/64/20/chat/completions``. It
-parses only what it needs of a request.
+Serves OpenAI chat completions, streamed or not. The path starts with the number of words to stream
+and the milliseconds between them: ``/64/20/chat/completions``. Requests are only partially parsed.
 """
 
 from __future__ import annotations
@@ -44,18 +43,18 @@ _LAST = _event({}, "stop") + _chunk(b"data: [DONE]\n\n") + _chunk(b"")
 
 
 class ModelConnection(asyncio.Protocol):
-    """One connection."""
+    """Handles one HTTP connection to the stub server."""
 
     def __init__(self) -> None:
         self._buffer = b""
         self._loop = asyncio.get_running_loop()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keeps the transport."""
+        """Stores the transport."""
         self._transport: asyncio.Transport = transport  # type: ignore[assignment]
 
     def data_received(self, data: bytes) -> None:
-        """Answers every complete request."""
+        """Responds to every complete request in the buffer."""
         self._buffer += data
         while (end := self._buffer.find(b"\r\n\r\n")) >= 0:
             head = self._buffer[:end].lower()
@@ -84,7 +83,7 @@ class ModelConnection(asyncio.Protocol):
 
 
 async def main(port: int) -> None:
-    """Serves until the process ends."""
+    """Serves until the process exits."""
     loop = asyncio.get_running_loop()
     server = await loop.create_server(ModelConnection, "127.0.0.1", port)
     await server.serve_forever()

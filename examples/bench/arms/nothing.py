@@ -1,4 +1,4 @@
-"""A model's class that does nothing, and the same for MLServer."""
+"""A no-op model class for measuring serving overhead."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import numpy as np
 
 
 class Nothing:
-    """Answers 0.5 at once."""
+    """A model that always predicts 0.5."""
 
     def predict(self, rows: Any) -> Any:
-        """A number for each row."""
+        """Returns 0.5 for each row."""
         return np.full(len(rows), 0.5)

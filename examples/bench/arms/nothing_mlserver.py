@@ -1,4 +1,4 @@
-"""The class that does nothing for MLServer, whose environment has this file alone."""
+"""A no-op model class for MLServer. Runs in MLServer's environment, without Tondo."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from mlserver.types import InferenceResponse
 
 
 class Nothing(MLModel):  # type: ignore[misc]
-    """Answers 0.5 at once."""
+    """A model that always predicts 0.5."""
 
     async def predict(self, payload: Any) -> Any:
-        """A number for each row."""
+        """Returns 0.5 for each row."""
         rows = payload.inputs[0].shape[0]
         output = NumpyCodec.encode_output("probability", np.full((rows, 1), 0.5))
         return InferenceResponse(model_name=self.name, outputs=[output])

@@ -1,4 +1,4 @@
-"""A scikit-learn pipeline as people serve it themselves: FastAPI, pandas and joblib.
+"""Baseline: a typical hand-written scikit-learn server using FastAPI, pandas and joblib.
 
 python -m tondo.examples.bench.arms.own_server MODEL PORT
 """
@@ -15,7 +15,7 @@ from fastapi import FastAPI
 
 
 def main(model: str, port: int) -> None:
-    """Serves until the process ends."""
+    """Serves until the process exits."""
     pipeline, app = joblib.load(model), FastAPI()
 
     @app.post("/predict")

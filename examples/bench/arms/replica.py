@@ -32,7 +32,7 @@ class NoExporter:
 
 
 def main(port: int) -> None:
-    """Serves until the process ends."""
+    """Serves until the process exits."""
     answer_in_one_write()
     replica = make_replica(open_platform(), NoExporter())
     replica.start()

@@ -24,13 +24,13 @@ class StockModel:
         self._booster.load_model(model)
 
     async def __call__(self, request: Request) -> dict[str, list[float]]:
-        """Answers one request."""
+        """Handles one prediction request."""
         row = np.array([(await request.json())["features"]], dtype=np.float32)
         return {"predictions": self._booster.inplace_predict(row).tolist()}
 
 
 def main(model: str, port: int) -> None:
-    """Serves until the process ends."""
+    """Serves until the process exits."""
     home = tempfile.mkdtemp(prefix="stock-", dir="/tmp")
     ray.init(num_cpus=2, include_dashboard=False, _temp_dir=home, log_to_driver=False)
     serve.start(http_options={"host": "127.0.0.1", "port": port})

@@ -1,4 +1,4 @@
-"""Says how probable it is that a prompt is malicious, from its text alone."""
+"""Predicts the probability that a prompt is malicious from its text alone."""
 
 from tondo.features import col
 from tondo.training import CanvasModel, RandomSplit, Spine
