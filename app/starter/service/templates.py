@@ -25,7 +25,7 @@ from tondo.features.values.naming import did_you_mean
 _TEMPLATES = Path(__file__).resolve().parents[3] / "examples" / "templates"
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
 _OF_GIT = (".git", ".gitignore")
-"""What a new repository has; a folder with nothing else counts as empty."""
+"""A folder that contains only these entries counts as empty."""
 _HISTORY, _VALIDATE, _TEST, _UNKNOWN = (timedelta(days=days) for days in (60, 21, 14, 7))
 """Days before today at which the data, validation and test begin, and labels end."""
 
@@ -35,7 +35,7 @@ _DAYS_TO_DECIDE = 7
 
 
 def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
-    """Writes orders and returns; some customers return more, above all expensive orders."""
+    """Writes orders and returns; some customers return more, especially expensive orders."""
     random = np.random.default_rng(7)
     customers = random.integers(0, _CUSTOMERS, _ORDERS)
     habit = random.normal(-1.6, 1.4, _CUSTOMERS)
@@ -111,7 +111,7 @@ WriteData = Callable[[Path, datetime, datetime], None]
 
 @dataclass(frozen=True, slots=True)
 class Starter:
-    """A kind of project: its folder of files, the library that trains it, and its data."""
+    """A project template: its folder, training framework and sample data generator."""
 
     folder: str
     framework: str
@@ -134,10 +134,10 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
     starter = STARTERS.get(template)
     if starter is None:
         hint = did_you_mean(template, STARTERS, "templates")
-        raise BadInput(f"there is no template {template!r}", hint)
+        raise BadInput(f"template {template!r} not found", hint)
     name = project_name(folder)
     today = now.astimezone(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
-    words = {
+    values = {
         "project": name,
         "framework": starter.framework,
         "start": (today - _HISTORY).isoformat(),
@@ -154,7 +154,7 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
     )
     for file in folder.rglob("*.*"):
         if not file.relative_to(folder).parts[0].startswith("."):
-            file.write_text(Template(file.read_text("utf-8")).substitute(words), "utf-8")
+            file.write_text(Template(file.read_text("utf-8")).substitute(values), "utf-8")
     write_gitignore(folder, has_own_data=False)
     (folder / "data").mkdir()
     starter.write_data(folder / "data", today - _HISTORY, now)

@@ -42,41 +42,41 @@ _CODE_NAME = re.compile(r"(^|_)(?<!of_)(?<!per_)(code|version|icd_?\d*)$")
 _IS_TEXT = "is read as text"
 _SAMPLE = 1_000
 _FEW_VALUES = 20
-"""Up to this many numbers may be the names of categories, together with such as 3+."""
+"""A column with at most this many values may be categorical, such as 1, 2 and 3+."""
 _FREQUENT = 20
 _MOST_CODES = 100
 
 
 def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None:
-    """How to read a column of numbers; None if it is none.
+    """Infers how to parse a numeric column. Returns None if the column is not numeric.
 
     The type is ``str`` if too many values are not numbers, which a note then says. Raises BadInput
     if the decimal sign is unclear.
     """
     unit = _unit(values)
-    bare = replace(values, texts=without_unit(values.texts, unit)) if unit else values
-    if bare.share(_NUMBER) < MOSTLY:
+    unitless = replace(values, texts=without_unit(values.texts, unit)) if unit else values
+    if unitless.share(_NUMBER) < MOSTLY:
         return _with_unclear_sign(raw, values) or _with_several_units(raw, values)
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
-    codes = bare.share(CODES)
-    if bare.share(r"^(0{8}|00010101|(19|20|99)\d\d[01]\d[0-3]\d)$") == 1:
+    codes = unitless.share(CODES)
+    if unitless.share(r"^(0{8}|00010101|(19|20|99)\d\d[01]\d[0-3]\d)$") == 1:
         codes = 0  # dates, some of them unknown
-    if codes * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
+    if codes * unitless.rows > (0 if is_named_like_an_id(raw.name) else 1):
         return None
-    if is_named_like_an_id(raw.name) and bare.share(ROUNDED):
+    if is_named_like_an_id(raw.name) and unitless.share(ROUNDED):
         return Finding("str")
     if raw.is_code and values.share(r"^\s*-?\d+(?:\.0)?\s*$") < 1:
         return Finding("str")
-    is_code = _CODE_NAME.search(raw.name) or _has_dotted_ids(raw.name, bare)
-    if is_code and bare.share(r"^\d+\.\d*[1-9]\d*$") > RARE:
+    is_code = _CODE_NAME.search(raw.name) or _has_dotted_ids(raw.name, unitless)
+    if is_code and unitless.share(r"^\d+\.\d*[1-9]\d*$") > RARE:
         return Finding("str")  # as numbers, the versions 3.1 and 3.10 would be one
     column = replace(
         column, format=replace(column.format, units={raw.name: unit} if unit else None)
     )
     errors, are_few = values.mistakes(lambda texts: cast_column(column, texts, "float"))
     for text, error in errors.items():
-        is_open = column.decimal == UNCLEAR and "--decimal" in error.hint and not are_few
-        if isinstance(error, Unclear) or is_open:
+        is_ambiguous = column.decimal == UNCLEAR and "--decimal" in error.hint and not are_few
+        if isinstance(error, Unclear) or is_ambiguous:
             raise BadInput(
                 f"{raw.place_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
                 "Name it with --decimal , or --decimal .",
@@ -123,7 +123,7 @@ def _has_dotted_ids(name: str, values: Values) -> bool:
 
 
 def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
-    """A warning if two distinct texts are one number, like the versions 3.1 and 3.10."""
+    """Warns if two strings parse to the same number, like the versions 3.1 and 3.10."""
     if len(texts) > _MOST_CODES and len(raw.files) > 1:
         return []  # each file may round in its own way
     spellings: dict[str, str] = {}
@@ -140,7 +140,7 @@ def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
 
 
 def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
-    """A warning for a column of quantities that stays text, unless its finding has one."""
+    """Returns a warning for quantities that are read as text, unless already reported."""
     if finding.dtype != "str" or any(_IS_TEXT in note for note in finding.notes):
         return ""
     if is_named_like_an_id(raw.name) or values.share(_QUANTITY) < MOSTLY:
@@ -207,19 +207,19 @@ def _with_several_units(raw: RawColumn, values: Values) -> Finding | None:
     usual = _units(values).most_common(1)[0][0]
     texts = values.texts[:_SAMPLE].to_pylist()
     other = next((text for text in texts if unit_of(text) != usual), None)
-    return None if other is None else _as_text(raw, other, "has another unit than most values")
+    return None if other is None else _as_text(raw, other, "has a different unit from most values")
 
 
-def _as_text(raw: RawColumn, text: str, why: str) -> Finding:
+def _as_text(raw: RawColumn, text: str, reason: str) -> Finding:
     note = (
-        f"{raw.place_of(text)}: {text!r} {why}, so {raw.name} {_IS_TEXT}. If it should be a "
+        f"{raw.place_of(text)}: {text!r} {reason}, so {raw.name} {_IS_TEXT}. If it should be a "
         "number, correct the file."
     )
     return Finding("str", notes=[] if is_named_like_an_id(raw.name) else [note])
 
 
 def _are_names(raw: RawColumn, values: Values, texts: list[str]) -> bool:
-    """Whether texts among numbers are meant as they are: ids such as C17, or categories."""
+    """Checks whether the non-numeric values are intentional: ids such as C17, or categories."""
     rows = values.rows_with(texts)
     if is_named_like_an_id(raw.name):
         return rows > 1
@@ -227,7 +227,7 @@ def _are_names(raw: RawColumn, values: Values, texts: list[str]) -> bool:
 
 
 def _in_ascii_digits(text: str) -> str:
-    """A number that was typed in full-width characters, or ""."""
+    """Converts a number in full-width characters to ASCII. Returns "" for other input."""
     is_wide = all(each.isascii() or unicodedata.east_asian_width(each) == "F" for each in text)
     return unicodedata.normalize("NFKC", text) if is_wide and not text.isascii() else ""
 
@@ -240,7 +240,7 @@ def _parses(column: Column, texts: pa.Array, dtype: str) -> bool:
 
 
 def _stray(values: Values, column: Column, texts: pa.Array) -> list[str]:
-    """The only value that keeps a column from being yes or no. A 2 may be a real count."""
+    """Finds a single outlier in a 0/1 column. A 2 is ignored, since it may be a real count."""
     if len(texts) != 3:
         return []
     numbers = dict(
@@ -254,6 +254,6 @@ def _stray(values: Values, column: Column, texts: pa.Array) -> list[str]:
 
 def are_whole(numbers: pa.Array) -> bool:
     """Whether floats are whole numbers, or missing."""
-    known = numbers.filter(pc.invert(pc.is_nan(numbers)))
-    is_whole = pc.and_(pc.equal(pc.floor(known), known), pc.less(pc.abs(known), 2.0**53))
+    non_nan = numbers.filter(pc.invert(pc.is_nan(numbers)))
+    is_whole = pc.and_(pc.equal(pc.floor(non_nan), non_nan), pc.less(pc.abs(non_nan), 2.0**53))
     return bool(pc.all(is_whole).as_py())

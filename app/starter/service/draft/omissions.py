@@ -1,4 +1,4 @@
-"""Ensures that every column of a table in use is either read, or left out with a reason."""
+"""Records a reason for every omitted column of the tables that the project uses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tondo.app.starter.service.draft.unread_times import is_like_short_times
 from tondo.app.starter.service.draft.views import Facts, History
 
 NO_FEATURE = "init has no feature for it. To use it, add one to definitions.py"
-"""The reason of last resort."""
+"""The fallback reason for omitting a column."""
 _SAME_COUNTS = (
     "each of its values occurs equally often for every key. If it says what a row measures, sums "
     "and means mix different things: give each of its values its own column"
@@ -50,7 +50,7 @@ def _view_columns(view: History | Facts) -> list[ColumnName]:
 
 
 def _time_columns(table: Table) -> Iterator[str]:
-    """The columns from which a prepared table has the time of its rows."""
+    """Yields the columns from which a prepared table's event time is derived."""
     for step in table.steps:
         match step:
             case AddTime():
@@ -66,13 +66,13 @@ def _reason(table: Table, column: Column, routes: Routes) -> str:
     if not column.known:
         return "it has no values"
     if "<" in column.dtype:
-        return "init makes no features from lists in linked tables"
+        return "init does not derive features from lists in linked tables"
     if column.distinct < 2:
         return "it has only one value"
     if column.dtype == "time":
         return "it is a time, but not one from which the model counts these rows"
     if (table.name, name) in routes.ids and column.dtype == "str" and not is_named_id(column):
-        return "it is taken for a key, as another table has the same values"
+        return "it is treated as a key, since another table has the same values"
     if (table.name, name) in routes.ids or (says_id(name) and column.is_key):
         return "it is an id"
     if is_named_id(column):

@@ -1,4 +1,4 @@
-"""Gives a start to validity periods whose blank start means "since always"."""
+"""Fills in the start date of validity periods that have no lower bound."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.tables import Table
 
 
 def with_period_starts(table: Table) -> Table:
-    """The table with an early date for blank starts, if its rows then are versions of a key."""
+    """Fills blank start dates with 1900-01-01 if that turns the rows into validity periods."""
     keys = [name for name, column in table.columns.items() if column.is_key]
     for name, column in table.columns.items():
         if column.dtype != "time" or not column.values.null_count:

@@ -1,4 +1,4 @@
-"""Points out times in parts that may not follow the calendar year or ISO weeks."""
+"""Warns about year and week columns that may not follow the calendar year or ISO weeks."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
         )
     if week and (example := _impossible_week(table, year, week)):
         yield (
-            f"Check: {table.name} has {example}, which is no ISO week, so its rows fall into a "
+            f"Check: {table.name} has {example}, which is not an ISO week, so its rows fall in a "
             f"week of another year. To keep them apart, {_HINT}"
         )
     elif week:

@@ -1,4 +1,4 @@
-"""Recognises a table that has other rows of the table to learn from, such as a test set."""
+"""Detects tables that hold more rows of the training table, such as a test set."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 
 _PART = re.compile(r"(^|_)(test|train|val|valid|validation|eval|holdout|unlabell?ed)(ing)?(_|$)")
 _THEIRS, _OURS, _FEWEST_COLUMNS = 0.8, 0.6, 3
-"""The shares of each table's columns that tables of one shape have in common, and their number."""
+"""Thresholds for similar schemas: the fraction of each table's columns shared, and their count."""
 
 
 def has_other_rows(table: Table, main: Table, label: str) -> bool:

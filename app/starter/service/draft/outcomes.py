@@ -1,4 +1,4 @@
-"""What a column to predict is: a probability, one of several classes, or a number."""
+"""Infers the task from the label column: binary, multiclass or regression."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from tondo.training.package.arrays import Floats
 
 _MOST_CLASSES, _MOST_GRADES, _MOST_CODES = 100, 10, 30
 _YES = frozenset({"yes", "y", "true", "t", "positive", "success", "won", "spam", "fraud"})
-"""Texts that say that something happened."""
+"""Strings that denote the positive class."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The column to predict. ``answer`` is what a model returns for it.
+    """The label column and the model's output type (``answer``).
 
-    ``happened`` is the value whose probability is learned; None if the column is a bool.
+    ``happened`` is the positive class of a binary label, or None if the column is a bool.
     """
 
     column: Column
@@ -36,9 +36,11 @@ class Outcome:
         values = self.column.values
         if self.answer == "classes":
             codes = values.dictionary_encode()
-            places = np.arange(len(codes.dictionary))
-            known = codes.indices.to_numpy(zero_copy_only=False)[:, None]
-            return np.where(np.isnan(known.astype(float)), np.nan, known == places)
+            class_indices = np.arange(len(codes.dictionary))
+            row_classes = codes.indices.to_numpy(zero_copy_only=False)[:, None]
+            return np.where(
+                np.isnan(row_classes.astype(float)), np.nan, row_classes == class_indices
+            )
         if self.happened is not None:
             values = pc.equal(values, pa.scalar(self.happened, values.type))
         floats = values.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
@@ -46,14 +48,14 @@ class Outcome:
 
 
 def outcome_of(column: Column, answer: str = "") -> Outcome:
-    """What a model can learn of a column; ``answer`` is the user's choice, if any.
+    """Infers the prediction task for a column. ``answer`` overrides the output type.
 
     Raises BadInput for a column without at least two values, or that does not allow the answer.
     """
     if "<" in column.dtype:
         raise BadInput(
             f"{column.name} has lists, which cannot be predicted",
-            "Name a column with one value in each row with --predict.",
+            "Set --predict to a column with one value per row.",
         )
     if answer != "classes":
         _require_exact_numbers(column)
@@ -64,7 +66,7 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
         raise BadInput(
             f"--answer {answer} does not fit {column.name}, a column of type {column.dtype} with "
             f"{column.distinct:,} different values",
-            f"Write --answer {' or '.join(answers)}.",
+            f"Use --answer {' or '.join(answers)}.",
         )
     return Outcome(column, answer)
 
@@ -77,7 +79,7 @@ def _require_exact_numbers(column: Column) -> None:
     others = texts.filter(pc.invert(pc.match_substring_regex(texts, r"^-?[\d.,]+$")))
     bounds = others.filter(pc.match_substring_regex(others, r"^[<>≤≥*]|\+$"))
     if len(bounds) and len(others) <= len(texts) / 5:
-        classes = " To predict each text as a class, add --answer classes."
+        classes = " To predict each value as a class, add --answer classes."
         raise BadInput(
             f"{column.name} has numbers, but also {bounds[0].as_py()!r}",
             "Replace such values with numbers, or empty them."
@@ -96,7 +98,7 @@ def _answers(outcome: Outcome) -> list[str]:
 
 
 def answer_notes(outcome: Outcome) -> Iterator[str]:
-    """Says how a label with a few whole numbers is taken, as they may be codes or a quantity."""
+    """Explains how a label with few distinct integers is treated: as classes or a quantity."""
     column = outcome.column
     if outcome.happened == 0 and pc.min(column.values).as_py() == -1:
         yield (
@@ -105,10 +107,9 @@ def answer_notes(outcome: Outcome) -> Iterator[str]:
         )
     if column.dtype != "int" or not 2 < column.distinct <= min(_MOST_CODES, column.known / 2):
         return
-    ends = pc.min_max(column.values).as_py()
-    start = (
-        f"{column.name} has {column.distinct} different numbers, {ends['min']} to {ends['max']},"
-    )
+    bounds = pc.min_max(column.values).as_py()
+    low, high = bounds["min"], bounds["max"]
+    start = f"{column.name} has {column.distinct} different numbers, {low} to {high},"
     if outcome.answer == "classes":
         yield f"{start} and they are taken as classes. If they are a quantity, add --answer value."
     else:
@@ -128,8 +129,8 @@ def _usual_outcome(column: Column) -> Outcome:
     if column.dtype == "str":
         if column.distinct > _MOST_CLASSES:
             raise BadInput(
-                f"{column.name!r} has {column.distinct:,} different texts",
-                f"A model can tell up to {_MOST_CLASSES} apart: choose another column.",
+                f"{column.name!r} has {column.distinct:,} distinct strings",
+                f"At most {_MOST_CLASSES} classes are supported. Choose another column.",
             )
         return Outcome(column, "classes")
     if column.dtype == "int" and sorted(values) == [*range(min(values), max(values) + 1)]:
@@ -137,11 +138,13 @@ def _usual_outcome(column: Column) -> Outcome:
         return Outcome(column, "classes" if is_grade else "value")
     if column.dtype in ("int", "float"):
         return Outcome(column, "value")
-    raise BadInput(f"{column.name!r} is a {column.dtype}", "Choose a number, a bool or a text.")
+    raise BadInput(
+        f"{column.name!r} is a {column.dtype}", "Choose a numeric, bool or string column."
+    )
 
 
 def _happened(column: Column, values: list[Any]) -> Any:
-    """The value that says yes, or else the greater of two numbers, or the rarer of two texts."""
+    """Picks the positive class: a word such as "yes", the larger number or the rarer string."""
     if column.dtype != "str":
         return max(values)
     for value in values:

@@ -1,4 +1,4 @@
-"""Finds the rows that several files of a table have, so that each counts once."""
+"""Deduplicates rows that appear in more than one of a table's files."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ _UNLIKELY = 0.01
 
 
 def without_overlap(table: Table, guidance: Guidance, *, is_main: bool) -> Table:
-    """The table as it was read, without the rows that a later file repeats.
+    """Drops the rows that a later file repeats.
 
-    Where the data does not prove that rows are copies, it asks, or keeps them and adds a note.
+    If the data is inconclusive, prompts the user, or keeps the rows and adds a note.
     """
     if np.count_nonzero(table.file_rows) < 2 or guidance.drops_duplicates.get(table.name) is False:
         return table
@@ -64,18 +64,18 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
         if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely)):
             return table
     _, first, second = _example(rows, successors)
-    what = f"{_repeats(count, table)}, such as one of {first} in {second}"
-    if table.is_complete and (is_certain or guidance.confirms(f"{what}. Are they copies?")):
-        return _keeping_last(rows, rows.compared, [*table.notes, f"{what}. Each counts once."])
+    problem = f"{_repeats(count, table)}, such as one of {first} in {second}"
+    if table.is_complete and (is_certain or guidance.confirms(f"{problem}. Are they copies?")):
+        return _keeping_last(rows, rows.compared, [*table.notes, f"{problem}. Each counts once."])
     fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove the copies"
     return table.with_note(
-        f"Check: {what}, and every copy counts. If the files overlap, counts, sums and the score "
-        f"are wrong: {fix}.",
+        f"Check: {problem}, and every copy counts. If the files overlap, counts, sums and the "
+        f"score are wrong: {fix}.",
     )
 
 
 def _share_of_copies(rows: FileRows, name: str, successors: Ints) -> float:
-    """Of the rows whose id or time a later file has, the share that it has in full."""
+    """Returns the fraction of exact copies among rows whose id or time recurs in a later file."""
     is_known = np.asarray(rows.table.columns[name].values.is_valid())
     shared = int((rows.repeated([name]) & is_known).sum())
     share = int(((successors >= 0) & is_known).sum()) / max(1, shared)
@@ -98,7 +98,7 @@ def _proves_copies(rows: FileRows, name: str, share: float, count: int, *, is_ev
 
 
 def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_main: bool) -> Table:
-    """Deals with rows that a later file has with the same id and time, but with other values.
+    """Handles rows that recur in a later file with the same id and time but new values.
 
     ``rows`` still has the copies that ``table`` may have lost.
     """
@@ -117,30 +117,30 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
         pair = [row, successors[row]]
         differing = [n for n in compared if np.ptp(rows.codes([n])[pair])]
         value = as_key(rows.table.columns[name]).values[row].as_py()
-        what = (
+        problem = (
             f"{_repeats(int(is_revised.sum()), table)} with other values: {name} {value} has "
             f"another {differing[0]} in {second} than in {first}"
         )
         # A list of entities has no use for two rows, unless a time says when each one held.
         is_list = is_own_key(name, table.name) and not (is_main or periods) and rows.agree(name)
         is_list = is_list and all(table.columns[n].dtype != "time" for n in differing)
-        question = f"{what}. Should only the row from the last file count?"
+        question = f"{problem}. Should only the row from the last file count?"
         if table.is_complete and (is_list or guidance.confirms(question)):
-            note = f"Check: {what}. Only the row from the last file, here {second}, counts."
+            note = f"Check: {problem}. Only the row from the last file, here {second}, counts."
             return _keeping_last(rows, [name, time] if time else [name], [*table.notes, note])
         return table.with_note(
-            f"Check: {what}. Both rows count. If one corrects the other, counts, sums and the "
+            f"Check: {problem}. Both rows count. If one corrects the other, counts, sums and the "
             "score are wrong: remove the outdated rows from the files.",
         )
     return table
 
 
 def _keeping_last(rows: FileRows, names: Sequence[str], notes: Sequence[str]) -> Table:
-    table, kept = rows.table, np.flatnonzero(~rows.repeated(names))
+    table, indices = rows.table, np.flatnonzero(~rows.repeated(names))
     change = "has each row once, although its files overlap"
     steps = [replace(step, same=tuple(names)) for step in table.steps if isinstance(step, Read)]
     return replace(
-        rows.subset(kept), notes=notes, steps=tuple(steps), changes=(*table.changes, change)
+        rows.subset(indices), notes=notes, steps=tuple(steps), changes=(*table.changes, change)
     )
 
 

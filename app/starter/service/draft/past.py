@@ -1,4 +1,4 @@
-"""Looks up which rows of a linked table had happened before each row to learn from."""
+"""Finds the events in a linked table that precede each training row."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from tondo.training.package.arrays import Floats
 
 
 class Past:
-    """A point-in-time join in memory, to judge features before they are defined.
+    """An in-memory point-in-time join for evaluating candidate features.
 
-    ``keys`` and ``moments`` (µs) describe the rows to learn from; ``event_keys`` and ``times`` the
-    events. Every result has one value for each row to learn from.
+    ``keys`` and ``moments`` (µs) describe the training rows; ``event_keys`` and ``times`` describe
+    the events. Every result has one value per training row.
     """
 
     def __init__(
@@ -23,9 +23,9 @@ class Past:
     ) -> None:
         self._codes, codes = shared_codes(keys, event_keys)
         self._moments = np.nan_to_num(moments, nan=-np.inf, posinf=np.inf)
-        happened = numbers(times)
-        rows = np.flatnonzero((codes >= 0) & ~np.isnan(happened))
-        self._times, ranks = np.unique(happened[rows], return_inverse=True)
+        event_times = numbers(times)
+        rows = np.flatnonzero((codes >= 0) & ~np.isnan(event_times))
+        self._times, ranks = np.unique(event_times[rows], return_inverse=True)
         # One sorted number for key and time lets a binary search find both.
         positions = codes[rows] * (len(self._times) + 1) + ranks
         order = np.argsort(positions, kind="stable")
@@ -44,7 +44,7 @@ class Past:
         return (last - first).astype(np.float64)
 
     def mean(self, values: Floats) -> Floats:
-        """The mean of a value of the earlier events; NaN if there is none."""
+        """Returns the mean of ``values`` over each row's earlier events, or NaN if it has none."""
         ordered = values[self._rows]
         sums = np.concatenate([[0], np.cumsum(np.nan_to_num(ordered))])
         counts = np.concatenate([[0], np.cumsum(~np.isnan(ordered))])

@@ -30,10 +30,10 @@ def pending_label_notes(choices: Choices) -> Iterator[str]:
 def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
     classes = rows.group_by("label").aggregate([("time", "min"), ("time", "count")])
     cutoff = pc.quantile(rows["time"], 1 - _NEWEST)[0].as_py()
-    for each in classes.sort_by("label").to_pylist():
-        if each["time_count"] >= _FEWEST_ROWS and each["time_min"] > cutoff:
+    for group in classes.sort_by("label").to_pylist():
+        if group["time_count"] >= _FEWEST_ROWS and group["time_min"] > cutoff:
             yield (
-                f"Check: {name} is {each['label']!r} only in {each['time_count']:,} of the "
+                f"Check: {name} is {group['label']!r} only in {group['time_count']:,} of the "
                 "newest rows. If that means that the outcome is not known yet, empty those cells, "
                 "and run init again."
             )

@@ -13,14 +13,14 @@ from tondo.app.starter.service.draft.tables import Column
 from tondo.features.durations import DAY, SECOND
 
 _VALIDATE, _TEST = 0.7, 0.85
-"""The shares of the rows after which validation and test begin."""
+"""The quantiles of the event time at which the validation and test periods start."""
 _LEAST_TRAINING = 0.4
-"""The share of the rows that gaps must leave for training."""
+"""The minimum fraction of rows that must remain for training after gaps are applied."""
 
 
 @dataclass(frozen=True, slots=True)
 class Periods:
-    """Where training, validation and test begin, and where the test ends (µs)."""
+    """The boundaries of the training, validation and test periods (µs)."""
 
     start: int
     validate: int
@@ -33,7 +33,7 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
     times = labeled_times(time, outcome)
     last = len(times) - 1
     start, validate, test, end = (int(times[int(s * last)]) for s in (0.0, _VALIDATE, _TEST, 1.0))
-    # With years or months, two shares may fall on the same time, and leave a part without rows.
+    # With years or months, two quantiles may fall on the same time, and leave a part without rows.
     if len(distinct := np.unique(times)) > 2:
         third = max(int(np.searchsorted(distinct, test)), 2)
         second = min(max(int(np.searchsorted(distinct, validate)), 1), third - 1)
@@ -46,7 +46,7 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
 
 
 def has_room(time: Column, outcome: Outcome, gap: int) -> bool:
-    """Whether enough rows are left to learn from with this gap between the periods."""
+    """Checks whether enough training rows remain with this gap between the periods."""
     training_end = find_periods(time, outcome, gap).validate - gap
     return bool((labeled_times(time, outcome) < training_end).mean() >= _LEAST_TRAINING)
 

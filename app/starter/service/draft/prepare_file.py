@@ -1,4 +1,4 @@
-"""Writes the prepare.py of a drafted project, which repeats for later data what init prepared."""
+"""Generates a project's prepare.py, which applies init's preparation steps to new data."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tondo.app.starter.service.draft.steps import (
 from tondo.app.starter.service.draft.tables import Table
 
 RAW = "raw"
-"""The folder of a project that has the files from which tables are prepared."""
+"""The project folder that holds the input files for prepare.py."""
 _FUNCTIONS = {
     name: inspect.getsource(function)
     for module in (prepare_functions, prepare_checks)
@@ -49,10 +49,10 @@ _TIME_IMPORTS = {
 
 
 class PrepareFile:
-    """The script for some prepared tables.
+    """The generated prepare.py script and its test.
 
-    ``originals`` are all tables as they were read, and ``distinct`` the same without copies.
-    ``files`` has the script and its test by their paths. ``inputs`` are the tables that it reads.
+    ``originals`` are the tables as read, and ``distinct`` are the deduplicated tables. ``files``
+    maps paths to source code. ``inputs`` are the tables that the script reads.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class PrepareFile:
         self.files = {"prepare.py": script, "test_prepare.py": _TEST}
 
     def _variable(self, steps: Steps) -> str:
-        """Writes the statements for the steps that have none yet; returns their result's name."""
+        """Emits code for any steps not yet emitted and returns the result's variable name."""
         if steps not in self._variables:
             rows = self._variable(steps[:-1]) if steps[1:] else "folder"
             table = _table_name(steps)
@@ -166,7 +166,7 @@ def _group_keys(steps: Steps) -> Iterator[tuple[str, tuple[str, ...]]]:
 
 
 def _with_callees(names: set[str]) -> set[str]:
-    """These functions of the script, and those that they call."""
+    """Returns the given function names plus every function that they call, transitively."""
     calls = re.findall(r"(?<![.\w])(\w+)\((?!\))", "".join(_FUNCTIONS[name] for name in names))
     called = names | (set(calls) & set(_FUNCTIONS))
     return names if called == names else _with_callees(called)
@@ -192,7 +192,7 @@ def _value(value: str | tuple[str, ...]) -> str:
 
 
 def _enclose(start: str, items: Iterable[str], end: str) -> str:
-    """Items between brackets: in one line if they fit, and otherwise each in its own."""
+    """Formats bracketed items on one line if they fit, or else one per line."""
     items = list(items)
     line = f"{start}{', '.join(items)}{end}"
     if len(line) <= WIDTH and "\n" not in line:

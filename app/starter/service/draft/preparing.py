@@ -38,12 +38,12 @@ from tondo.features.reading.format import Format
 from tondo.training.package.arrays import Floats
 
 _MOST_VALUES = 8
-"""The most values of a text column that are counted one by one."""
+"""The maximum cardinality of a string column that gets a count per value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """Columns of one table, and those of another table that have the same keys."""
+    """The key columns on each side of a join."""
 
     columns: tuple[str, ...]
     other_columns: tuple[str, ...]
@@ -89,11 +89,11 @@ def with_period_end(table: Table, name: str, start: str, period: str, zone: str)
 
 
 def without_later_rows(table: Table, time: str, other: Table, other_time: str, join: Join) -> Table:
-    """The rows that are not later than their one matching row of another table."""
+    """Drops the rows that are later than their matching row in ``other``."""
     rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
     limits = numbers(take(other.columns[other_time], rows))
-    kept = np.flatnonzero(numbers(table.columns[time]) <= limits)
-    columns = {name: take(column, kept) for name, column in table.columns.items()}
+    indices = np.flatnonzero(numbers(table.columns[time]) <= limits)
+    columns = {name: take(column, indices) for name, column in table.columns.items()}
     step = DropLater(other.steps, join.pairs, time, other_time)
     return replace(table, columns=columns, steps=(*table.steps, step))
 
@@ -106,7 +106,7 @@ def counted_values(column: Column) -> list[str]:
 
 
 def summarised(name: str, table: Table) -> str:
-    """The column of a table from which a column of its summary is computed; "" for the count."""
+    """Returns the source column of a summary column, or "" for the row count."""
     return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")
 
 

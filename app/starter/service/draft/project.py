@@ -71,7 +71,7 @@ def draft_project(
     answer: str = "",
     blank_is_no: bool = False,
 ) -> list[str]:
-    """Writes the project with a copy of the data, and returns what was decided.
+    """Writes the project with a copy of the data and returns a report of the decisions.
 
     ``time`` names the event time or its parts, as in ``year,month``, or says with ``none`` or
     ``TABLE=none`` that there is none.
@@ -211,19 +211,19 @@ def _asked(tables: Sequence[Table], ask: Ask) -> str:
     if answer := ask("Which column should be predicted?", columns):
         return answer
     raise BadInput(
-        "it is not clear what to predict", f"Add --predict COLUMN: {', '.join(columns[:20])}."
+        "no column to predict was specified", f"Add --predict COLUMN: {', '.join(columns[:20])}."
     )
 
 
 def question(outcome: Outcome) -> str:
-    """What the model answers, in a few words."""
+    """Returns a short description of what the model predicts."""
     happened = "true" if outcome.happened is None else outcome.happened
     return f"{_ANSWERS[outcome.answer].format(outcome.column.name, happened)}."
 
 
 def _decided(choices: Choices) -> Iterator[str]:
     main, outcome = choices.main, choices.outcome
-    yield f"{word(outcome.column.name)}: {question(outcome)} Learned from {main.name}."
+    yield f"{word(outcome.column.name)}: {question(outcome)} Trained on {main.name}."
     if choices.time:
         split = "" if choices.by else "; the newest rows test the model"
         yield f"A row of {main.name} happens at {choices.time}{split}. --time names another column."
@@ -232,15 +232,15 @@ def _decided(choices: Choices) -> Iterator[str]:
         yield f"Requests supply {', '.join(choices.inputs)}."
     for history in choices.histories:
         keys = " and ".join(history.columns)
-        ways = [h for h in choices.histories if h.table.name == history.table.name]
-        has_roles = sum(each.columns == history.columns for each in ways) > 1
+        same_table = [h for h in choices.histories if h.table.name == history.table.name]
+        has_roles = sum(each.columns == history.columns for each in same_table) > 1
         role = f", as its {' and '.join(history.keys)}" if has_roles else ""
-        yield f"The platform knows what {history.table.name} had for the same {keys}{role}."
+        yield f"Features use the history of {history.table.name} for the same {keys}{role}."
     for facts in choices.facts:
-        known = ", ".join(facts.features) or "whether there is a row"
+        features = ", ".join(facts.features) or "whether there is a row"
         when = f", as of {facts.time}" if facts.time else ""
         keys = " and ".join(facts.columns)
-        yield f"The platform knows {known} of each {keys} from {facts.table.name}{when}."
+        yield f"Features include {features} of each {keys} from {facts.table.name}{when}."
     for name, changes in choices.prepared.items():
         yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
     if choices.prepared:
@@ -248,10 +248,10 @@ def _decided(choices: Choices) -> Iterator[str]:
             f"To prepare later data, add files with only the new rows to {RAW}/TABLE/ and run: "
             "python prepare.py"
         )
-    for name, why in choices.left_out.items():
-        yield f"Left out: {name}, because {why}."
-    for name, why in choices.unused.items():
-        yield f"Not used: {name}, because {why}."
+    for name, reason in choices.left_out.items():
+        yield f"Left out: {name}, because {reason}."
+    for name, reason in choices.unused.items():
+        yield f"Not used: {name}, because {reason}."
     yield from choices.notes
 
 
@@ -259,7 +259,7 @@ def _incomplete_rows(choices: Choices) -> Iterator[str]:
     for table, time in choices.sources().values():
         if table.name == choices.main.name:
             required = [choices.outcome.column.name, choices.time, *choices.by]
-            yield from incomplete_row_notes(choices.main, required, "Not learned from")
+            yield from incomplete_row_notes(choices.main, required, "Excluded from training")
         else:
             yield from incomplete_row_notes(table, [time], "Not counted")
     if choices.gap:
@@ -277,5 +277,5 @@ def _unread(tables: Sequence[Table]) -> Iterator[str]:
             yield f"Times of {table.name} are read as {table.zone}: see times= in definitions.py."
         yield from table.notes
         yield from file_name_notes(table)
-        for name, why in table.left_out.items():
-            yield f"Not read: {name} of {table.name}: {why}"
+        for name, reason in table.left_out.items():
+            yield f"Not read: {name} of {table.name}: {reason}"

@@ -1,4 +1,4 @@
-"""Points out columns that change the meaning of others, such as a currency, a sign or a weight."""
+"""Warns about columns that qualify others, such as a currency, a sign or a weight."""
 
 from __future__ import annotations
 
@@ -72,12 +72,12 @@ def _matching(column: Column, pattern: str) -> list[str]:
 
 
 def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[str]:
-    start = f"Check: the numbers of {table.name} are used as they are, whatever its {column.name}"
+    prefix = f"Check: the numbers of {table.name} are used as they are, whatever its {column.name}"
     is_named = _UNIT_NAME.search(column.name) and (column.dtype == "str" or is_named_id(column))
     if is_named or len(_matching(column, _UNIT)) >= max(2, column.distinct / 2):
         values = [str(value) for value in column.values.drop_null().unique().to_pylist()]
         yield (
-            f"{start} is ({listed(values)}). If that is their unit, sums, means and scores mix "
+            f"{prefix} is ({listed(values)}). If that is their unit, sums, means and scores mix "
             "units: convert them to one, and run init again."
         )
     if is_main:  # the model sees the kind of its own row
@@ -85,9 +85,9 @@ def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[st
     for patterns in _DIRECTIONS:
         plus, minus = (_matching(column, pattern) for pattern in patterns)
         if plus and minus:
-            yield f"{start} is. For net sums, {plus[0]!r} and {minus[0]!r} need opposite signs."
+            yield f"{prefix} is. For net sums, {plus[0]!r} and {minus[0]!r} need opposite signs."
     if void := _matching(column, _VOID):
-        yield f"{start} is. To leave out the {void[0]!r} rows, remove them from the file."
+        yield f"{prefix} is. To exclude the {void[0]!r} rows, remove them from the file."
 
 
 def _zone_notes(table: Table, column: Column, tables: Sequence[Table]) -> Iterator[str]:
@@ -100,30 +100,31 @@ def _zone_notes(table: Table, column: Column, tables: Sequence[Table]) -> Iterat
 
 
 def _row_notes(main: Table, label: Column) -> Iterator[str]:
-    """Warnings if a row may stand for several, or its label may be only a lower bound."""
+    """Warns about columns that look like sample weights or censoring indicators."""
     for name, column in main.columns.items():
         if name != label.name and is_number(column) and _WEIGHT_NAME.fullmatch(name):
             yield (
-                f"Check: {name} may say how many cases a row stands for, but each row counts once "
+                f"Check: {name} may be a sample weight, but each row counts once "
                 "in training and in the score."
             )
         is_mark = _CENSORED_NAME.fullmatch(name) and 1 < column.distinct <= 3
         if is_mark and _is_quantity(label) and _SURVIVAL_NAME.fullmatch(label.name):
             yield (
                 f"Check: if {name} says whether {label.name} is censored, predictions are too low: "
-                "all its values are learned as final."
+                "training treats all its values as final."
             )
 
 
 def _future_name_notes(choices: Choices) -> Iterator[str]:
-    """A warning for names such as next_visit, or sales_2026 with rows from before its end."""
+    """Warns about feature names that suggest future data, such as next_visit or sales_2026."""
     if not choices.time:
         return
-    first = choices.main.columns[choices.time].times.min().astype("M8[us]").astype("M8[Y]")
+    first_year = choices.main.columns[choices.time].times.min().astype("M8[us]").astype("M8[Y]")
     names = [
         name
         for name in (*choices.inputs, *(n for facts in choices.facts for n in facts.features))
-        if _FUTURE_NAME.search(name) or max(_DATED_NAME.findall(name), default="") >= str(first)
+        if _FUTURE_NAME.search(name)
+        or max(_DATED_NAME.findall(name), default="") >= str(first_year)
     ]
     if names:
         yield (
@@ -143,5 +144,5 @@ def _counter_notes(history: History) -> Iterator[str]:
         if rises >= max(_FEWEST_STEPS, 20 * falls, (1 - MOSTLY) * len(steps)):
             yield (
                 f"Check: {table.name}.{name} seems to be a running total, so its sum is not the "
-                "amount of a period. For that, add its increase to the file."
+                "amount per period. To use that, add a column with the increments."
             )

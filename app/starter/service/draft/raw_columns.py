@@ -24,7 +24,7 @@ from tondo.features.reading.table import open_file, pieces_of
 MOST_ROWS, MOST_BYTES = 500_000, 1 << 30
 """Reading stops when a table has both this many rows and this size in memory.
 
-Links, sums and split dates need all rows to be exact. The other rows are loaded all the same.
+Links, sums and split dates need all rows to be exact. Ingestion still loads every row.
 """
 
 
@@ -73,7 +73,7 @@ class RawColumn:
         return texts[0] if len(texts) == 1 else pa.concat_arrays(texts)
 
     def place_of(self, text: str) -> str:
-        """The file and row in which a text first occurs."""
+        """Returns the file and row where a value first occurs."""
         for part in self.parts:
             if (index := pc.index(part.texts, text).as_py()) >= 0:
                 return f"{part.file}, row {part.rows[index]}"
@@ -132,12 +132,12 @@ def _headers(
     headers: Sequence[str], file: DataFile, columns: dict[str, RawColumn]
 ) -> Iterator[tuple[str, str]]:
     """Adds a file's columns; yields the name and the header of those that can be read."""
-    named = [(_name(header), header) for header in headers if header and not is_index(header)]
-    counts = Counter(name for name, _ in named)
-    for name, header in named:
+    pairs = [(_name(header), header) for header in headers if header and not is_index(header)]
+    counts = Counter(name for name, _ in pairs)
+    for name, header in pairs:
         # Price ($) and Price (€) would get the same name, so they are reported by their headers.
-        own = name if name and counts[name] == 1 else header
-        column = columns.setdefault(own, RawColumn(own, header))
+        column_name = name if name and counts[name] == 1 else header
+        column = columns.setdefault(column_name, RawColumn(column_name, header))
         column.files.append(file)
         column.headers[str(file.path)] = header
         if headers.count(header) > 1:
@@ -145,10 +145,10 @@ def _headers(
         elif not name:
             column.problem = "its name has no letters or digits. Rename it."
         elif counts[name] > 1 and header != name:
-            other = next(each for same, each in named if same == name and each != header)
+            other = next(each for same, each in pairs if same == name and each != header)
             column.problem = f"its name is too similar to {other!r}. Rename one of them."
         else:
-            yield own, header
+            yield column_name, header
 
 
 def _name(header: str) -> str:

@@ -1,4 +1,4 @@
-"""Points out linked tables whose regular times may be the starts of periods that they sum up."""
+"""Warns about linked tables whose timestamps may mark the start of an aggregation period."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _GRIDS = {"hours": HOUR, **{f"{n} minutes": n * MINUTE for n in (30, 15, 10, 5)}
 _FEWEST_TIMES = 3
 _RARE, _MOST = 0.1, 0.8
 _TOLERANCE = 0.2
-"""How much periods may differ in length, as those between first business days do."""
+"""The allowed relative variation in period length, as between first business days."""
 
 
 def regular_time_note(table: str, stamps: Column, predictions: Column, period: str) -> str:
@@ -41,7 +41,7 @@ def regular_time_note(table: str, stamps: Column, predictions: Column, period: s
 
 
 def _rounding_note(table: str, stamps: Column, predictions: Column) -> str:
-    """A warning for times on a grid, however few of its periods have a row."""
+    """Returns a warning if timestamps appear rounded, even when most periods have no row."""
     for length, size in _GRIDS.items():
         offsets, counts = np.unique(stamps.times % size, return_counts=True)
         if counts.max() >= max(_FEWEST_TIMES, _MOST * len(stamps.times)):

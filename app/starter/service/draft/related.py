@@ -1,4 +1,4 @@
-"""Decides what a model may read from each linked table, without seeing the future."""
+"""Selects features from each linked table without leaking future data."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ from tondo.training.leaks import TOO_GOOD
 _FEW, _NEARLY_ALL = 0.02, 0.98
 _MOST_AGGREGATED, _MOST_ENTITIES = 12, 4
 _ENOUGH = 20
-"""If this many rows of a class are expected and hardly any occurs, that is no accident."""
+"""The expected class count above which a near-total absence is not due to chance."""
 _AS_GOOD_AS_THE_OUTCOME = 0.999
 _TOTAL = re.compile(
     r"lifetime|cumul|total|to_date|so_far"
@@ -83,14 +83,14 @@ _TOTAL = re.compile(
 
 
 class _Unusable(Exception):
-    """A table cannot be used by way of a join; the message says why."""
+    """Raised when a table cannot be used through a join. The message gives the reason."""
 
 
 class Related:
-    """The views of the linked tables, and the reasons why the others have none.
+    """Builds views for linked tables and records why any table is unusable.
 
-    ``looked_up`` has the value of each fact for the rows of the evidence. Raises BadInput if a
-    table would count in full although it may have a time.
+    ``looked_up`` holds each fact's values for the evidence rows. Raises BadInput if a table that
+    may have an event time would be used without one.
     """
 
     def __init__(
@@ -130,7 +130,7 @@ class Related:
                 self._require_certain_time(name)
 
     def with_own_sources(self, all_facts: Sequence[Facts]) -> Iterator[Facts]:
-        """The facts, from a copy without an event time if their table's would hide them.
+        """Yields the facts, using an untimed copy of a table whose event time would hide them.
 
         A table that also has a history has an event time, and a view only sees earlier rows. But
         a row of the same moment, such as the rental that is being paid, is known.
@@ -202,15 +202,15 @@ class Related:
         for end in completion_times(table, time):
             rows = OpenRows(self._keys(join), self._moments, table, keys, (time, end))
             for column in columns_of(table, self._routes.values(table.name)):
-                if why := rows.leak(column, self._evidence.outcomes):
-                    self._screening.suspect(table.name, column.name, why)
+                if reason := rows.leak(column, self._evidence.outcomes):
+                    self._screening.suspect(table.name, column.name, reason)
 
     def _require_certain_time(self, name: str) -> None:
         if self._time:
             self._times.require_certain(self._routes.tables[name], is_main=False)
 
     def _keys(self, join: Join) -> list[Column]:
-        """The keys of the rows of the evidence."""
+        """Returns the join key columns for the evidence rows."""
         return [take(each, self._evidence.rows) for each in columns_of(self._main, join.columns)]
 
     def _past(self, table: Table, join: Join, time: str) -> Past:
@@ -222,28 +222,28 @@ class Related:
         return matching_rows(self._keys(join), columns_of(table, join.other_columns))
 
     def _later_share(self, times: Column) -> float:
-        """The share of looked-up times that are after the time of their row."""
+        """Returns the fraction of looked-up times that are later than the prediction time."""
         if not self._time:
             return 0.0
         return later_share(times, take(self._main.columns[self._time], self._evidence.rows))
 
     def _add_row(self, table: Table, join: Join, time: str) -> None:
-        """A table with one row for each key: a description, or an event such as a delivery."""
+        """Adds a table with one row per key: entity attributes, or an event like a delivery."""
         rows = self._matches(table, join)
-        is_own = is_unique(self._main, join.columns)
-        if is_own and not time:  # it may be a later event
+        is_main_key = is_unique(self._main, join.columns)
+        if is_main_key and not time:  # it may be a later event
             self._require_certain_time(table.name)
-        usual, time = time, self._time_of_row(table, join, time)
-        if is_own and self._is_simultaneous(table, join, time):
+        default_time, time = time, self._time_of_row(table, join, time)
+        if is_main_key and self._is_simultaneous(table, join, time):
             self._require_written_before(table, join, time)
-        elif is_own and self._time and not time:
+        elif is_main_key and self._time and not time:
             for name, why in self._values_after_outcome(table, join):
                 why = f"{why}, so it seems to be written afterwards"
                 self._screening.suspect(table.name, name, why)
         times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
         late = {c.name: self._later_share(take(c, rows)) for c in times}
         if not time or late[time] <= _FEW or is_update_time(time):
-            for name in (n for n in late if is_update_time(n) or n == usual):
+            for name in (n for n in late if is_update_time(n) or n == default_time):
                 if late[name] > _FEW:
                     self._screening.note(
                         f"Check: {table.name} has only current values, and its {name} is later "
@@ -253,17 +253,17 @@ class Related:
             time = ""
         else:
             del late[time]
-            if is_own:
+            if is_main_key:
                 table, time = self._known_at_period_end(table, join, time)
             rows = self._past(table, join, time).latest()
             self._require_earlier(rows >= 0, table, join, time)
-            if not is_own:
+            if not is_main_key:
                 self._require_not_final(rows >= 0, table, time)
         reasons = {n: often_later(n, self._time) for n in late if late[n] > _FEW}
         for later in [*reasons]:
             flags = companions(table, table.columns[later])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
-                why = f"it tells whether there is a {later}, which is often later than {self._time}"
+                why = f"it shows whether there is a {later}, which is often later than {self._time}"
                 reasons.setdefault(name, why)
             if is_latest(later):
                 event = later.rpartition("_")[0]
@@ -274,7 +274,7 @@ class Related:
             self._note_totals(self.facts[-1])
 
     def _time_of_row(self, table: Table, join: Join, time: str) -> str:
-        """The first of ``time`` and the table's other times that says since when a row exists."""
+        """Returns the column that records when a row was created, trying ``time`` first."""
         if not (self._time and time and self._is_attribute(table, join, time)):
             return time
         others = {name: column for name, column in table.columns.items() if name != time}
@@ -302,7 +302,7 @@ class Related:
         return bool(is_last[has_several_days].sum() > 0.8 * has_several_days.sum())
 
     def _require_not_final(self, has_happened: Mask, table: Table, time: str) -> None:
-        """Rejects a table whose time ends a class, as that of a customer's last return does."""
+        """Rejects a table if a class stops occurring after its time, as with a last return."""
         outcome = self._evidence.outcome
         if outcome.answer == "value":
             return
@@ -313,12 +313,12 @@ class Related:
         if ((expected >= _ENOUGH) & (classes[has_happened].sum(axis=0) <= _FEW * expected)).any():
             self._require_kept(
                 table,
-                f"one value of {outcome.column.name} hardly occurs after its {time}, so that time "
+                f"one value of {outcome.column.name} rarely occurs after its {time}, so that time "
                 "seems to be set afterwards",
             )
 
     def _is_simultaneous(self, table: Table, join: Join, time: str) -> bool:
-        """Whether most rows have the time, or only the date, of the row that they belong to."""
+        """Checks whether most rows have the same timestamp or date as their parent row."""
         if not (self._time and time):
             return False
         has_dates = stamped_period(table.columns[time], table.format.zone or "UTC")
@@ -356,12 +356,12 @@ class Related:
                     break
 
     def _require_written_before(self, table: Table, join: Join, time: str) -> None:
-        """Rejects rows with the time of their event that describe the state after it."""
-        for name, why in self._values_after_outcome(table, join):
+        """Rejects rows that have an event's timestamp but describe the state after the event."""
+        for name, reason in self._values_after_outcome(table, join):
             if self._screening.keeps(table.name, name):
                 continue
-            why = f"its rows seem to be written after their {self._time}: {why}"
-            self._require_kept(table, why)
+            reason = f"its rows seem to be written after their {self._time}: {reason}"
+            self._require_kept(table, reason)
             return
         self._screening.note(
             f"Check: rows of {table.name} count as known at {self._time}, as their {time} is not "
@@ -369,7 +369,7 @@ class Related:
         )
 
     def _note_totals(self, facts: Facts) -> None:
-        """A total as of the export may include the very row whose outcome is predicted."""
+        """Warns about totals computed at export time, which may include the predicted row."""
         table, screening = facts.table, self._screening
         totals = [
             screening.label(table.name, name)
@@ -406,7 +406,7 @@ class Related:
         self._note_missing_time(table)
 
     def _add_summary(self, table: Table, join: Join, time: str = "") -> None:
-        """With a ``time``, rows count unless they are later than the row that they belong to."""
+        """Adds per-key totals. With ``time``, skips rows that are later than their parent row."""
         if not table.is_complete:
             raise _Unusable(TOO_LARGE)
         keys = join.other_columns
@@ -429,7 +429,7 @@ class Related:
         self._routes.changes[totals.name] = [change]
 
     def _without_factors(self, table: Table, join: Join, names: Sequence[str]) -> list[str]:
-        """The columns without two whose product adds up to the outcome, as in an invoice."""
+        """Drops two columns whose summed product is the label, such as price and quantity."""
         evidence = self._evidence
         if evidence.outcome.answer != "value":
             return list(names)
@@ -454,9 +454,9 @@ class Related:
         reasons: Mapping[str, str],
         source: Table | None = None,
     ) -> None:
-        """Adds the columns that are safe, as they are in ``rows`` for the rows of the evidence.
+        """Adds the columns that do not leak. ``rows`` maps evidence rows to rows of ``table``.
 
-        ``reasons`` rule out some columns. ``source`` is the table that ``table`` summarises.
+        ``reasons`` rule out some columns. ``source`` is the table that ``table`` summarizes.
         """
         screening, is_listed = self._screening, rows >= 0
         if not is_listed.any():
@@ -470,28 +470,30 @@ class Related:
         ]
         for name in [*names]:
             if not take(table.columns[name], rows).known:
-                why = f"it is empty for all rows of {self._main.name}"
+                reason = f"it is empty for all rows of {self._main.name}"
             elif table.columns[name].dtype == "time" and not self._time:
-                why = f"{self._main.name} has no time to compare it with"
+                reason = f"{self._main.name} has no time to compare it with"
             else:
                 continue
             names.remove(name)
             if not (source or is_update_time(name)):
-                screening.leave_out(table.name, name, why)
-        kept = {name for name in names if screening.keeps(table.name, name)}
-        ids = {n for n in names if not (source or n in kept) and self._routes.is_id(table.name, n)}
-        for name in (name for name in reasons if name not in kept):
+                screening.leave_out(table.name, name, reason)
+        forced = {name for name in names if screening.keeps(table.name, name)}
+        ids = {
+            n for n in names if not (source or n in forced) and self._routes.is_id(table.name, n)
+        }
+        for name in (name for name in reasons if name not in forced):
             screening.leave_out(table.name, name, reasons[name])
         candidates = [
             name
             for name in names
-            if name not in kept and name not in reasons
+            if name not in forced and name not in reasons
             if screening.label(table.name, name) not in screening.suspects
             if self._describes(table.columns[name], is_id=name in ids)
         ]
-        safe = kept | set(self._without_leaks(table, join, rows, candidates))
+        safe = forced | set(self._without_leaks(table, join, rows, candidates))
         # If one total of a column is a leak, its other totals are left out with it.
-        safe -= {n for n in safe - kept if screening.label(table.name, n) in screening.suspects}
+        safe -= {n for n in safe - forced if screening.label(table.name, n) in screening.suspects}
         values = {name: take(table.columns[name], rows) for name in names if name in safe}
         if not values and is_listed.mean() > _NEARLY_ALL:
             raise _Unusable("it has only keys, names, constants and columns that were left out")
@@ -510,7 +512,7 @@ class Related:
             )
 
     def _describes(self, column: Column, *, is_id: bool) -> bool:
-        """Whether a column can say something about an entity other than which one it is."""
+        """Checks whether a column describes an entity rather than just identifying it."""
         if "<" in column.dtype:
             return False
         if column.dtype == "time":  # its age, which needs a time to count from
@@ -529,12 +531,12 @@ class Related:
         limit = self._limit(is_earlier=not is_unique(self._main, join.columns))
         for column in columns_of(table, names):
             values = take(column, rows)
-            why = self._evidence.leak(values, limit=limit)
-            if not why and groups.can_tell and groups.include(take(column, all_rows)):
-                why = self._screening.computed_from_outcome(join.columns)
-            if not why and is_unique(table, join.other_columns):
-                why = self._totals.reason(join.columns, take(column, all_rows))
-            if not why:
+            reason = self._evidence.leak(values, limit=limit)
+            if not reason and groups.can_tell and groups.include(take(column, all_rows)):
+                reason = self._screening.computed_from_outcome(join.columns)
+            if not reason and is_unique(table, join.other_columns):
+                reason = self._totals.reason(join.columns, take(column, all_rows))
+            if not reason:
                 label = self._screening.label(table.name, column.name)
                 self._screening.warn(
                     table.name, column.name, self._evidence.warning(replace(values, name=label))
@@ -546,21 +548,27 @@ class Related:
                         column.name,
                         self._totals.end_rows(join.columns).warning(current),
                     )
-            if not (why and self._screening.suspect(table.name, column.name, why)):
+            if not (reason and self._screening.suspect(table.name, column.name, reason)):
                 yield column.name
 
     def _limit(self, *, is_earlier: bool) -> float:
-        """A list price or an earlier reading may honestly explain nearly all of a quantity."""
+        """Returns the leak threshold.
+
+        It is higher for earlier values in regression, since a list price or a previous reading can
+        legitimately explain nearly all of the label.
+        """
         is_quantity = self._evidence.outcome.answer == "value"
         return _AS_GOOD_AS_THE_OUTCOME if is_earlier and is_quantity else TOO_GOOD
 
     def _add_events(self, table: Table, join: Join, time: str) -> None:
         past, keys = self._past(table, join, time), join.other_columns
-        is_own = bool(self._time) and is_unique(self._main, join.columns)
+        is_main_key = bool(self._time) and is_unique(self._main, join.columns)
         has_same_time = past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum()
-        # With only dates, it takes rows for nearly every one to tell parts from consequences.
+        # With dates only, same-day rows count as line items only if nearly every row has some.
         is_usual = (past.count(-DAY + 1, 1) > 0).mean() > 0.9
-        if is_own and (has_same_time or (is_usual and self._is_simultaneous(table, join, time))):
+        if is_main_key and (
+            has_same_time or (is_usual and self._is_simultaneous(table, join, time))
+        ):
             # Rows of the same moment are parts of the row itself, such as the lines of an order.
             self._require_written_before(table, join, time)
             self._add_summary(table, join, time)
@@ -592,8 +600,8 @@ class Related:
     def _aggregated(
         self, table: Table, flags: Sequence[str], past: Past, limit: float
     ) -> list[Column]:
-        """The columns of events whose past says most about the outcome, without leaks."""
-        shares = {}
+        """Selects the most informative event columns to aggregate, excluding leaks."""
+        scores = {}
         for column in columns_of(table, self._routes.values(table.name)):
             if self._screening.label(table.name, column.name) in self._screening.suspects:
                 continue
@@ -601,7 +609,7 @@ class Related:
                 hint = f"If it is a quantity, add --keep {table.name}.{column.name}"
                 self._screening.leave_out(table.name, column.name, f"it is part of a date. {hint}")
                 continue
-            why = "it marks the newest row, which tells that no other will follow"
+            why = "it marks the newest row, which reveals that no other will follow"
             if column.name in flags and self._screening.suspect(table.name, column.name, why):
                 continue
             parts = [numbers(_equals(column, text)) for text in counted_values(column)]
@@ -612,16 +620,16 @@ class Related:
                 )
                 continue
             features = [*map(past.mean, parts), numbers(take(column, past.latest()))]
-            share = max(map(self._evidence.explained, features))
-            why = f"{column.name} alone explains {share:.0%} of the outcome"
-            if not (share > limit and self._screening.suspect(table.name, column.name, why)):
-                shares[column.name] = share
-        best = sorted(shares, key=lambda name: -shares[name])[:_MOST_AGGREGATED]
-        best += [name for name in shares if self._screening.keeps(table.name, name)]
-        for name in (name for name in shares if name not in best):
+            score = max(map(self._evidence.explained, features))
+            why = f"{column.name} alone explains {score:.0%} of the outcome"
+            if not (score > limit and self._screening.suspect(table.name, column.name, why)):
+                scores[column.name] = score
+        best = sorted(scores, key=lambda name: -scores[name])[:_MOST_AGGREGATED]
+        best += [name for name in scores if self._screening.keeps(table.name, name)]
+        for name in (name for name in scores if name not in best):
             why = f"only the {_MOST_AGGREGATED} most informative columns are aggregated"
             self._screening.leave_out(table.name, name, why)
-        return [table.columns[name] for name in shares if name in best]
+        return [table.columns[name] for name in scores if name in best]
 
     def _windows(self, table: Table, join: Join, time: str) -> list[int]:
         if not self._time:
@@ -640,7 +648,7 @@ class Related:
         return self._evidence.explained(today) > 3 * self._evidence.explained(yesterday) + chance
 
     def _known_at_period_end(self, table: Table, join: Join, time: str) -> tuple[Table, str]:
-        """The table and its event time, which for a row with only a date is the end of that day.
+        """Returns the table and its time column, moving date-only rows to their period's end.
 
         The totals of a day or a month are usually stamped with its start.
         """
@@ -668,7 +676,7 @@ class Related:
             ).all()
             for each in self._routes.joins[table.name]
         ):
-            return table, time  # no prediction is made in the course of a period
+            return table, time  # no prediction is made during a period
         why = f"{time} does not say whether a row came before {self._time} in the same {period}"
         hint = f"If its rows are known when the {period} starts, add --keep {table.name}"
         if not table.is_complete:
@@ -699,9 +707,9 @@ class Related:
             name = self._evidence.outcome.column.name
             self._require_kept(table, f"it only has rows for one value of {name}")
 
-    def _require_kept(self, table: Table, why: str) -> None:
-        if not self._screening.keeps_table(table.name, why):
-            raise _Unusable(f"{why}. If it is known in advance, add --keep {table.name}")
+    def _require_kept(self, table: Table, reason: str) -> None:
+        if not self._screening.keeps_table(table.name, reason):
+            raise _Unusable(f"{reason}. If it is known in advance, add --keep {table.name}")
 
     def _note_missing_time(self, table: Table) -> None:
         if not self._time:
@@ -732,7 +740,7 @@ def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
 
 
 def _no_match(join: Join) -> str:
-    return f"it does not have the {' and '.join(join.columns)} of any row with a known outcome"
+    return f"it does not match the {' and '.join(join.columns)} of any row with a known outcome"
 
 
 def _equals(column: Column, text: str) -> Column:

@@ -1,4 +1,4 @@
-"""Keeps ids apart that start again in each file: order 1 of January is not order 1 of February."""
+"""Disambiguates ids that restart in each file, such as order 1 in both January and February."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 def with_ids_per_file(
     tables: Sequence[Table], predicted: ColumnName, guidance: Guidance
 ) -> list[Table]:
-    """The tables as they were read, but with ids such as ``2025-01/7`` where ids restart.
+    """Prefixes ids that restart in each file with the file's label, as in ``2025-01/7``.
 
     Raises BadInput if a table refers to such ids, and its files do not say which are meant.
     """
@@ -35,21 +35,21 @@ def with_ids_per_file(
         return list(tables)
     links = find_links(tables, predicted, replace(guidance, ask=no_answer))
     by_name = {table.name: table for table in tables}
-    done: set[ColumnName] = set()
+    visited: set[ColumnName] = set()
     for key in sorted(suspects, key=lambda key: (not suspects[key], not is_own_key(*key[::-1]))):
-        if key in done:
+        if key in visited:
             continue
         columns = links.same_keys(key)
-        done |= set(columns)
+        visited |= set(columns)
         owner, label = by_name[key[0]], ".".join(key)
-        named = {guidance.within[each] for each in columns if each in guidance.within}
-        if named - {FILE} or (not named and _is_explained(owner, columns, by_name)):
+        scopes = {guidance.within[each] for each in columns if each in guidance.within}
+        if scopes - {FILE} or (not scopes and _is_explained(owner, columns, by_name)):
             continue
-        what = f"{key[1]} seems to start again in each file of {owner.name}"
-        restarts = suspects[key] or guidance.decides(f"{what}. Are equal ids different things?")
+        issue = f"{key[1]} seems to restart in each file of {owner.name}"
+        restarts = suspects[key] or guidance.decides(f"{issue}. Are equal ids different things?")
         if restarts is None:
             by_name[owner.name] = owner.with_note(
-                f"Check: {what}, but equal ids are taken to be the same thing. If they are not, "
+                f"Check: {issue}, but equal ids are treated as the same entity. If they are not, "
                 f"add --within {label}=file."
             )
         elif restarts:
@@ -57,9 +57,11 @@ def with_ids_per_file(
                 _require_same_files(by_name[name], column, owner, key[1])
                 by_name[name] = _prefixed(by_name[name], column)
             example = by_name[owner.name].columns[key[1]].values.drop_null()[0]
-            undo = "" if named else f" If equal ids are the same thing, add --within {label}=none."
+            undo = (
+                "" if scopes else f" If equal ids are the same entity, add --within {label}=none."
+            )
             by_name[owner.name] = by_name[owner.name].with_note(
-                f"{key[1]} starts again in each file of {owner.name}, so it is written like "
+                f"{key[1]} restarts in each file of {owner.name}, so it is written like "
                 f"{example}, also in requests.{undo}"
             )
     return list(by_name.values())
@@ -78,23 +80,23 @@ def _suspects(table: Table) -> dict[ColumnName, bool]:
         scopes = IdScopes(table, name, rows.files)
         if not scopes.is_shared or scopes.agrees:
             continue
-        # People and things last, so each file may be a snapshot of the same ones.
-        lasts = any(map(names_an_entity, [name] if stem(name) else table_stems(table.name)))
-        is_own = is_own_key(name, table.name)
-        if scopes.is_unique and (is_own or not lasts):
+        # Entities persist, so each file may be a snapshot of the same ones.
+        is_entity = any(map(names_an_entity, [name] if stem(name) else table_stems(table.name)))
+        is_primary = is_own_key(name, table.name)
+        if scopes.is_unique and (is_primary or not is_entity):
             is_event = has_events or (bool(stem(name)) and not time)
             suspects[table.name, name] = (
-                not lasts
+                not is_entity
                 and is_event
-                and (is_own or (scopes.counts_events and scopes.has_own_ranges))
+                and (is_primary or (scopes.counts_events and scopes.has_own_ranges))
             )
-        elif attributes := scopes.attributes(over_time=lasts):
+        elif attributes := scopes.attributes(over_time=is_entity):
             suspects[table.name, name] = time in attributes and scopes.counts_events
     return suspects
 
 
 def _is_explained(owner: Table, columns: Sequence[ColumnName], tables: dict[str, Table]) -> bool:
-    """Whether one list has all these ids, or a column of all their tables tells the files apart."""
+    """Checks whether a lookup table or a shared per-file column already disambiguates the ids."""
     if any(is_own_key(n, t) and tables[t].columns[n].is_unique for t, n in columns):
         return True
     rows = FileRows(owner)
@@ -113,10 +115,10 @@ def _require_same_files(table: Table, column: str, owner: Table, key: str) -> No
     ours, theirs = set(_labels(table)), set(_labels(owner))
     if len(table.files) < 2 or 2 * len(ours & theirs) <= min(len(ours), len(theirs)):
         raise BadInput(
-            f"{key} starts again in each file of {owner.name}, and it is not clear which file "
+            f"{key} restarts in each file of {owner.name}, and it is not clear which file "
             f"{table.name}.{column} refers to",
-            f"Split {table.name} into files named like those of {owner.name}, or go on without "
-            f"this link: --link {table.name}.{column}=none. If equal ids are the same thing, add "
+            f"Split {table.name} into files named like those of {owner.name}, or continue without "
+            f"this link: --link {table.name}.{column}=none. If equal ids are the same entity, add "
             f"--within {owner.name}.{key}=none.",
         )
 

@@ -18,7 +18,7 @@ _MOST_CHANGED = 2
 
 
 def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
-    """A warning for the first id that seems to identify rows, but has several versions of some."""
+    """Warns about the first apparent row id for which some rows have several versions."""
     time = event_time(table)
     ids = [column for column in map(as_key, table.columns.values()) if is_named_id(column)]
     has_row_id = any(each.is_unique and is_own_key(each.name, table.name) for each in ids)
@@ -26,15 +26,15 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
         return
     rows = FileRows(table)
     for column in (each for each in ids if each.distinct < each.known):
-        is_own = is_own_key(column.name, table.name)
+        is_primary = is_own_key(column.name, table.name)
         is_mostly_unique = column.distinct > column.known / 2
-        if sum((is_own, is_mostly_unique, bool(time))) < 2:
+        if sum((is_primary, is_mostly_unique, bool(time))) < 2:
             continue
         codes = key_codes(table, [column.name, time] if time else [column.name])
-        if not is_own and count_groups(codes) > column.distinct:
+        if not is_primary and count_groups(codes) > column.distinct:
             continue  # it comes back at other times, as a customer does
         count, changed = _revisions(rows, codes)
-        if count and (is_own or len(changed) <= _MOST_CHANGED):
+        if count and (is_primary or len(changed) <= _MOST_CHANGED):
             yield (
                 f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the {column.name}"
                 f"{f' and {time}' if time else ''} of another row, but differ in "
@@ -45,13 +45,13 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
 
 
 def _revisions(rows: FileRows, codes: Ints) -> tuple[int, Sequence[str]]:
-    """How many rows differ from the first with their code in their file, and in which columns."""
-    known = np.flatnonzero(codes >= 0)
-    groups = combined(codes[known], rows.files[known])
+    """Returns the number of revised rows within files, and the columns that changed."""
+    keyed = np.flatnonzero(codes >= 0)
+    groups = combined(codes[keyed], rows.files[keyed])
     _, first, inverse = np.unique(groups, return_index=True, return_inverse=True)
-    is_revised, changed = np.zeros(len(known), bool), []
-    for name in rows.table.columns if len(first) < len(known) else ():
-        values = rows.codes([name])[known]
+    is_revised, changed = np.zeros(len(keyed), bool), []
+    for name in rows.table.columns if len(first) < len(keyed) else ():
+        values = rows.codes([name])[keyed]
         differs = values != values[first][inverse]
         is_revised |= differs
         changed += [name] if differs.any() else []

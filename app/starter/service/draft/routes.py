@@ -29,21 +29,28 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.unread_times import is_like_short_times
 
 _MOSTLY = 0.5
-TOO_LARGE = "it is too large to prepare here: join or add up its rows in your database first"
+TOO_LARGE = "it is too large to prepare here: join or aggregate its rows in your database first"
 
 
 @dataclass(slots=True)
 class Routes:
-    """The tables by name, and how those that are one link away join the table to learn from.
+    """The join paths from the training table to every linked table.
 
-    ``merged`` maps a table to the one that now has its columns, and ``origins`` maps such a column
-    to the original. ``changes`` says what a table has that its files have not. ``unused`` has the
-    reasons why linked tables cannot be used. ``previous`` has the table from which each is
-    reached, and ``followed`` the pairs of columns on the way, the nearer one first. ``added_up``
-    has the distant tables without a time whose totals were merged into another. The user
-    wants the ``kept`` columns to be read, even if they are named like ids. ``steps`` has the
-    joins of each table with its previous one. ``further`` has the lookups of tables that are also
-    reached in another way, and ``unfollowed`` the remaining foreign keys.
+    Attributes:
+        tables: All tables by name.
+        ids: The identifier columns.
+        joins: The joins with tables that are one link away.
+        merged: Maps a table to the table that it was merged into.
+        origins: Maps a merged column to its original.
+        changes: How each prepared table differs from its files.
+        unused: The reason why each unusable table was skipped.
+        previous: Each table's predecessor on its join path.
+        followed: The joined column pairs, nearer column first.
+        added_up: Distant untimed tables whose totals were merged into another table.
+        kept: Columns that the user wants as features, even if named like ids.
+        steps: Each table's joins with its predecessor.
+        further: Additional lookups of tables that another path also reaches.
+        unfollowed: The remaining foreign keys.
     """
 
     tables: dict[str, Table]
@@ -62,14 +69,14 @@ class Routes:
     unfollowed: list[Link] = field(default_factory=list)
 
     def joins_in_use(self, unused: Collection[str]) -> Iterator[tuple[str, str, Join]]:
-        """Each join that leads to a table in use, after the nearer and the farther table."""
+        """Yields (nearer table, farther table, join) for each join that leads to a used table."""
         names = self.on_the_way_to(self.previous.keys() - set(unused))
         for name in names:
             yield from ((self.previous[name], name, join) for join in self.steps[name])
         yield from (step for step in self.further if step[0] in names)
 
     def on_the_way_to(self, tables: Collection[str]) -> list[str]:
-        """The linked ones of these tables, and those that lead to them, the nearest first."""
+        """Returns the linked tables on the join paths to ``tables``, nearest first."""
         names = set(tables)
         for name in reversed(self.previous):
             if name in names:
@@ -77,7 +84,7 @@ class Routes:
         return [name for name in self.previous if name in names]
 
     def is_id(self, table: str, name: str) -> bool:
-        """Whether a column identifies something, so that its size means nothing."""
+        """Checks whether a column is an identifier rather than a quantity."""
         column = self.tables[table].columns[name]
         if self.origins.get((table, name), (table, name)) in self.kept and not says_id(name):
             return (table, name) in self.ids
@@ -96,7 +103,10 @@ class Routes:
 
 
 def time_of_events(table: Table) -> str:
-    """The time of a linked table's rows. Some may lack it: they must not count as always known."""
+    """Returns a linked table's event time column.
+
+    A mostly null column qualifies, so that its rows are not treated as always known.
+    """
     return event_time(table, known=0.05)
 
 
@@ -173,7 +183,7 @@ def _link_join(link: Link, links: Links) -> Join:
 
 
 def _can_follow(routes: Routes, link: Link, main: str, links: Links) -> bool:
-    """Whether a link leads to a list. Rows about other rows of ``main`` may tell their outcomes."""
+    """Checks whether a link leads to a lookup table that cannot leak labels from ``main``."""
     name, other = link.source[0], link.target[0]
     keys = [column for table, column in links.same_keys(link.target) if table == main]
     return (
@@ -193,7 +203,7 @@ def _follow(routes: Routes, link: Link, links: Links) -> None:
 
 
 def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
-    """The table from which each linked table is reached, in the order in which they are.
+    """Maps each linked table to its predecessor, in traversal order.
 
     A link with ``main`` comes first, then one that the user named. A link that repeats on both
     sides, as between the customers and the stock of a shop, is the last resort.
@@ -207,8 +217,8 @@ def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str,
         pairs = links.between(name, other)
         is_lookup = is_unique(tables[other], [theirs for _, theirs in pairs])
         is_parent = is_unique(tables[name], [ours for ours, _ in pairs])
-        is_found = not links.named_between(name, other)
-        return 1, is_found, not (is_lookup or is_parent), depths[name], not is_lookup
+        is_inferred = not links.named_between(name, other)
+        return 1, is_inferred, not (is_lookup or is_parent), depths[name], not is_lookup
 
     while steps := [
         (name, other)
@@ -243,9 +253,9 @@ def _joins(table: Table, other: Table, links: Links) -> list[Join]:
             # A version holds for its whole key, whereas events also count for each part of it.
             has_events = is_timed and not find_validity(other, theirs)
             return [Join(ours, theirs), *(singles if has_events else [])]
-    own = [join for join in singles if is_unique(table, join.columns)]
+    by_row_id = [join for join in singles if is_unique(table, join.columns)]
     # Without times, the lines of a customer's other orders would include the future.
-    return own if own and not time_of_events(other) else singles
+    return by_row_id if by_row_id and not time_of_events(other) else singles
 
 
 def _join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
@@ -255,7 +265,7 @@ def _join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
 
 
 def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
-    """Whether each row has one row in the other table that describes it, and is no later event."""
+    """Checks whether a join is a to-one lookup of attributes rather than of a later event."""
     time = time_of_events(routes.tables[other])
     is_event = (
         bool(time) and not is_update_time(time) and is_unique(routes.tables[name], join.columns)
@@ -306,27 +316,27 @@ def _add_columns(
 
 
 def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
-    """Gives the rows of a table the key, and if they have none the time, of their parent rows."""
-    above, table = routes.tables[parent], routes.tables[name]
-    joins = [join for join in joins if is_unique(above, join.columns)]
+    """Copies the parent's keys into a table, plus the parent's time if the table has none."""
+    parent_table, table = routes.tables[parent], routes.tables[name]
+    joins = [join for join in joins if is_unique(parent_table, join.columns)]
     if parent in routes.unused:
         routes.unused[name] = f"it is reached through {parent}, which is not used"
         return
     if not joins or parent not in routes.joins:
         routes.unused[name] = _repeated_keys(table, routes.steps[name][0]) or _too_far(name, parent)
         return
-    if not (above.is_complete and table.is_complete):
+    if not (parent_table.is_complete and table.is_complete):
         routes.unused[name] = TOO_LARGE
         return
     for join in joins:
         upward = Join(join.other_columns, join.columns)
         prefix = parent if len(joins) == 1 else subject(join.other_columns[-1]) or parent
-        wanted = [key for route in routes.joins[parent] for key in route.other_columns]
-        is_history = not all(is_unique(above, r.other_columns) for r in routes.joins[parent])
-        if is_history and not time_of_events(table) and (time := time_of_events(above)):
-            wanted.append(time)
-        copies = _copies(wanted, prefix, table)
-        table = with_lookups(table, above, upward, {new: old for old, new in copies.items()})
+        inherited = [key for route in routes.joins[parent] for key in route.other_columns]
+        is_history = not all(is_unique(parent_table, r.other_columns) for r in routes.joins[parent])
+        if is_history and not time_of_events(table) and (time := time_of_events(parent_table)):
+            inherited.append(time)
+        copies = _copies(inherited, prefix, table)
+        table = with_lookups(table, parent_table, upward, {new: old for old, new in copies.items()})
         routes.ids |= {(name, new) for new in copies.values()}
         routes.changes.setdefault(name, []).append(
             f"has {', '.join(copies.values())} from {parent}"
@@ -339,7 +349,7 @@ def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) ->
 
 
 def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str]:
-    """The names that columns of a parent get in a table."""
+    """Maps parent column names to unused names in ``table``."""
     copies: dict[str, str] = {}
     for name in dict.fromkeys(names):
         is_clear = name not in table.columns and subject(name)
@@ -349,7 +359,7 @@ def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str
 
 
 def _repeated_keys(table: Table, join: Join) -> str:
-    """The reason for a list that would be looked up, but for a few keys that it has twice."""
+    """Returns the reason to skip a lookup table with a few duplicate keys, or ""."""
     repeats = table.rows - count_groups(key_codes(table, join.other_columns))
     if not 0 < repeats <= table.rows / 10:
         return ""

@@ -1,4 +1,4 @@
-"""Accounts for rows: which are learned from, and which a link fails to match."""
+"""Reports how many rows are excluded from training or unmatched in joins."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 
 
 def incomplete_row_notes(table: Table, required: Sequence[str], effect: str) -> Iterator[str]:
-    """Counts the rows that lack a ``required`` value, each under the first one that it lacks."""
+    """Counts rows with a missing ``required`` value, grouped by the first missing column."""
     remaining, counts = np.ones(table.rows, np.bool_), []
     for name in filter(None, required):
         is_missing = np.asarray(table.columns[name].values.is_null(nan_is_null=True)) & remaining
@@ -34,13 +34,13 @@ def gap_note(time: Column, outcome: Outcome, gap: int) -> str:
     periods, times = find_periods(time, outcome, gap), labeled_times(time, outcome)
     starts = np.array([periods.validate, periods.test])
     count = (np.searchsorted(times, starts) - np.searchsorted(times, starts - gap)).sum()
-    return f"Not learned from: {count:,} rows in the gaps of the split (GAP in model.py)."
+    return f"Excluded from training: {count:,} rows in the gaps of the split (GAP in model.py)."
 
 
 def join_notes(
     tables: Sequence[Table], routes: Routes, links: Links, unused: Collection[str]
 ) -> Iterator[str]:
-    """States each join on the way to a table in use, with the rows that it does not match."""
+    """Describes each join in use, including its number of unmatched rows."""
     by_name = {table.name: table for table in tables}
     for before, name, join in routes.joins_in_use(unused):
         near, far = by_name[before], by_name[name]

@@ -1,4 +1,4 @@
-"""Finds the columns that tell a table's rows apart, so that prepare.py notices later copies."""
+"""Infers a table's unique key, so that prepare.py can detect duplicates in new data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tondo.app.starter.service.draft.time_parts import is_calendar_part
 
 
 def row_key(table: Table) -> tuple[list[str], int]:
-    """The fewest such columns, and how many rows repeat them; more than 0 if none suffice."""
+    """Returns the key columns and the duplicate count, which is 0 if the key is unique."""
     columns = {name: as_key(each) for name, each in table.columns.items() if "<" not in each.dtype}
     ids = [name for name, column in columns.items() if column.is_key and may_say_id(name)]
     # Copies may differ in their row number and in the time of their export.

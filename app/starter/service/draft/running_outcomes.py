@@ -1,4 +1,4 @@
-"""Recognizes running and rolling aggregates of the outcome that include the row's own."""
+"""Detects running and rolling label aggregates that include the current row's label."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def without_running_outcomes(
     ids: Mapping[str, tuple[str, ...]],
     screening: Screening,
 ) -> list[str]:
-    """The columns without such aggregates. One that only resembles them stays, with a warning."""
+    """Drops columns that are running label aggregates. Near matches only get a warning."""
     candidates = [n for n in names if n not in ids and not screening.keeps(table.name, n)]
     label, leaks = screening.evidence.outcome.column.name, set()
     groups = [n for n in names if table.columns[n].is_key]
@@ -40,11 +40,11 @@ def without_running_outcomes(
     matches = sorted(_matches(table, candidates, time, keys, outcomes), reverse=True)
     for name, (misfit, key) in {name: (misfit, key) for misfit, name, key in matches}.items():
         same = f" for the same {' and '.join(key)}" if key else ""
-        what = f"a running mean or sum of {label}{same} that includes the row to predict"
+        description = f"a running mean or sum of {label}{same} that includes the row to predict"
         if misfit > _EQUAL:
             fix = "If so, the score is too high: compute it from earlier rows only."
-            screening.warn(table.name, name, f"Check: {name} may be {what}. {fix}")
-        elif screening.suspect(table.name, name, f"it seems to be {what}"):
+            screening.warn(table.name, name, f"Check: {name} may be {description}. {fix}")
+        elif screening.suspect(table.name, name, f"it seems to be {description}"):
             leaks.add(name)
     return [name for name in names if name not in leaks]
 
@@ -52,14 +52,14 @@ def without_running_outcomes(
 def _matches(
     table: Table, names: Sequence[str], time: str, keys: Sequence[tuple[str, ...]], outcomes: Floats
 ) -> Iterator[tuple[float, str, tuple[str, ...]]]:
-    """The misfit, the column and the key of each resemblance."""
+    """Yields (misfit, column, key) for each column that resembles a running aggregate."""
     columns = [c for c in (table.columns[n] for n in names) if is_number(c) and c.distinct > 2]
     times = numbers(table.columns[time]) if time else np.zeros(table.rows)
-    known = np.flatnonzero(~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
-    known = known[np.argsort(times[known], kind="stable")][:_EARLIEST_ROWS]
+    labeled = np.flatnonzero(~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
+    labeled = labeled[np.argsort(times[labeled], kind="stable")][:_EARLIEST_ROWS]
     for key in dict.fromkeys(keys) if columns else ():
         codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
-        rows = known[codes[known] >= 0]
+        rows = labeled[codes[labeled] >= 0]
         rows = rows[np.argsort(codes[rows], kind="stable")][:_SAMPLE]
         repeats = np.flatnonzero(np.diff(codes[rows]) == 0) + 1
         for labels in outcomes[rows].T[:_MOST_CLASSES] if len(repeats) else ():
@@ -76,8 +76,8 @@ def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
     first, last = np.searchsorted(codes, codes), np.searchsorted(codes, codes, "right")
     spans = [(ends - length, ends) for length in _LENGTHS]
     spans += [(ends - 1 - half, np.minimum(ends + half, last)) for half in (1, 2, 3)]
-    places = codes + 1j * times  # complex numbers sort like pairs
-    spans += [(np.searchsorted(places, places - 1j * each, "right"), ends) for each in _WINDOWS]
+    pairs = codes + 1j * times  # complex numbers sort like pairs
+    spans += [(np.searchsorted(pairs, pairs - 1j * each, "right"), ends) for each in _WINDOWS]
     totals = np.concatenate([[0], np.cumsum(labels)])
     for start, end in spans:
         inside = np.maximum(start, first)
@@ -93,7 +93,7 @@ def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
 
 
 def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: Ints) -> float:
-    """The misfit of the closest aggregate; 1 if an honest explanation is about as good."""
+    """Returns the closest aggregate's misfit, or 1 if a leak-free baseline fits about as well."""
     rows = repeats[~np.isnan(values[repeats] - values[repeats - 1])]
     if np.count_nonzero(values[rows] - values[rows - 1]) < _FEWEST_CHANGES:
         return 1.0
@@ -101,13 +101,13 @@ def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: In
     if not close.size:
         return 1.0
     # A good predictor resembles the label itself, and a proper history is one row behind.
-    honest = np.column_stack([labels, np.roll(labels, 1), np.roll(close, 1, axis=0)])
+    baselines = np.column_stack([labels, np.roll(labels, 1), np.roll(close, 1, axis=0)])
     best = _misfit(values, close, rows)
-    return best if 2 * best + 1e-9 < _misfit(values, honest, rows) else 1.0
+    return best if 2 * best + 1e-9 < _misfit(values, baselines, rows) else 1.0
 
 
 def _misfit(values: Floats, guesses: Floats, rows: Ints) -> float:
-    """Both levels and changes must fit, as any two slow series have similar levels."""
+    """Returns the best misfit over both levels and changes; levels alone match too easily."""
     changes = _unexplained(values[rows] - values[rows - 1], guesses[rows] - guesses[rows - 1])
     return float(np.maximum(changes, _unexplained(values[rows], guesses[rows])).min())
 

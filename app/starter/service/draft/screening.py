@@ -1,4 +1,4 @@
-"""Keeps track of the columns that a model does not read, and lets the user overrule suspicions."""
+"""Tracks excluded columns and lets the user override suspected leaks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tondo.app.starter.service.draft.leaks import Evidence
 
 
 class Screening:
-    """Collects what is ``left_out`` with the reasons, and ``notes`` for the user.
+    """Collects the excluded columns with their reasons (``left_out``), and ``notes``.
 
     Columns are reported under the names that they have in the user's files: ``origins`` maps the
     columns of prepared tables to those. ``suspects`` are left out as leaks or as misleading.
@@ -36,7 +36,7 @@ class Screening:
         return self._origins.get((table, name), (table, name))
 
     def label(self, table: str, name: str) -> str:
-        """A column as the user would name it in an option."""
+        """Returns a column's name as it is written in a command-line option."""
         table, name = self.origin(table, name)
         return name if table == self._main else f"{table}.{name}".removesuffix(".")
 
@@ -44,16 +44,16 @@ class Screening:
         """Whether the user wants the model to read this column as it is."""
         return self.origin(table, name) in self._kept
 
-    def keeps_table(self, table: str, why: str) -> bool:
+    def keeps_table(self, table: str, reason: str) -> bool:
         """Whether the user says that the rows of a suspicious table are known in advance."""
-        if (table, "") not in self._kept and self._confirms(table, why):
+        if (table, "") not in self._kept and self._confirms(table, reason):
             self._kept.add((table, ""))
         return (table, "") in self._kept
 
-    def leave_out(self, table: str, name: str, why: str) -> None:
+    def leave_out(self, table: str, name: str, reason: str) -> None:
         """Records why the model does not read a column."""
         label = self.label(table, name)
-        self.left_out.setdefault(label, why)
+        self.left_out.setdefault(label, reason)
         self.notes = [text for text in self.notes if self._warnings.get(text) != label]
 
     def warn(self, table: str, name: str, text: str) -> None:
@@ -61,23 +61,23 @@ class Screening:
         self._warnings[text] = self.label(table, name)
         self.note(text)
 
-    def suspect(self, table: str, name: str, why: str) -> bool:
-        """Leaves out a possible leak unless the user vouches for it; returns whether it did."""
+    def suspect(self, table: str, name: str, reason: str) -> bool:
+        """Excludes a possible leak unless the user keeps it. Returns True if it is excluded."""
         label = self.label(table, name)
         if label in self.suspects:
             return True
         origin = self.origin(table, name)
-        if self._kept & {origin, (origin[0], "")} or self._confirms(label, why):
+        if self._kept & {origin, (origin[0], "")} or self._confirms(label, reason):
             self._kept.add(origin)
             return False
         self.suspects.append(label)
         self.leave_out(
-            table, name, f"{why}. If it is known in advance, add --keep {shlex.quote(label)}"
+            table, name, f"{reason}. If it is known in advance, add --keep {shlex.quote(label)}"
         )
         return True
 
     def computed_from_outcome(self, key: Sequence[str]) -> str:
-        """The reason for a column that is a total or mean of the outcome."""
+        """Returns the reason for excluding a column that is a total or mean of the label."""
         name = self.evidence.outcome.column.name
         return f"it seems to be computed from {name} of all rows with the same {' and '.join(key)}"
 
@@ -86,5 +86,5 @@ class Screening:
         if text and text not in self.notes:
             self.notes.append(text)
 
-    def _confirms(self, label: str, why: str) -> bool:
-        return self._guidance.confirms(f"{label} may be a leak: {why}. Is it known in advance?")
+    def _confirms(self, label: str, reason: str) -> bool:
+        return self._guidance.confirms(f"{label} may be a leak: {reason}. Is it known in advance?")

@@ -17,7 +17,7 @@ _SENTINELS = np.array([*_NINES, 888, 8888, 2**15 - 1, 2**15, 2**16 - 1, 2**31 - 
 
 
 def sentinel_notes(table: Table) -> Iterator[str]:
-    """A note for each column that repeats such a number far outside its other values."""
+    """Warns about columns that repeat a sentinel such as -9999 far outside their usual range."""
     for column in table.columns.values():
         if not is_number(column) or is_named_id(column):
             continue

@@ -1,4 +1,4 @@
-"""Finds the columns that tell the series of a forecast apart."""
+"""Finds the columns that identify each time series in a forecast."""
 
 from __future__ import annotations
 
@@ -14,65 +14,65 @@ from tondo.app.starter.service.draft.measures import count_groups, group_codes, 
 from tondo.app.starter.service.draft.tables import Table
 
 _APART = 0.95
-"""The share of rows that must be alone in their series at their time."""
+"""The fraction of rows that must have a unique combination of series and time."""
 _SAMPLE, _CANDIDATES, _MOST_KEYS = 30_000, 10, 4
 _TURNOVER = 3
-"""Series last: there are at most this many times as many as have a row at one time."""
+"""The maximum ratio of all series to the series that are active at one time."""
 
 
 def series_key(
     table: Table, columns: Sequence[str], time: str, ids: Collection[str], guidance: Guidance
 ) -> tuple[str, ...]:
-    """The columns that name a series; none if the table is a single series.
+    """Returns the columns that identify a series, or () if the table is a single series.
 
-    Of the combinations with one row at a time, it is the one with the fewest series: a measurement
-    may also differ between the rows of a day, but it has new values every day. Raises BadInput if
-    no combination is convincing and the user names none.
+    Among the keys that are unique per timestamp, picks the one with the fewest series. This rules
+    out measurements, which take new values every day. Raises BadInput if no key is convincing and
+    the user specifies none.
     """
     if guidance.key:
         return guidance.key
     times = key_codes(table, [time])
-    if count_groups(times) > _APART * table.rows:  # times of their own prove nothing about keys
+    if count_groups(times) > _APART * table.rows:  # unique times say nothing about keys
         return _named_key(table, [name for name in columns if name in ids])
-    share = _SAMPLE / table.rows
+    fraction = _SAMPLE / table.rows
     is_sampled = np.random.default_rng(0).random(count_groups(times)) < max(
-        share, 20 / times.max(initial=1)
+        fraction, 20 / times.max(initial=1)
     )
     rows = np.flatnonzero((times >= 0) & is_sampled[times])
     moments = take(table.columns[time], rows).values
-    most_at_once = int(np.bincount(times[rows]).max())
+    max_active = int(np.bincount(times[rows]).max())
     names = [n for n in columns if table.columns[n].is_key and not table.columns[n].is_unique]
     names.sort(
         key=lambda n: (n not in ids, table.columns[n].dtype != "str", table.columns[n].distinct)
     )
     names = names[:_CANDIDATES]
     values = {name: take(table.columns[name], rows).values for name in names}
-    lasting: dict[tuple[str, ...], tuple[float, int]] = {}
+    stable: dict[tuple[str, ...], tuple[float, int]] = {}
     doubtful: dict[tuple[str, ...], int] = {}
     for size in range(1, _MOST_KEYS + 1):
         for key in itertools.combinations(names, size):
-            if any(apart == 1 and set(k) < set(key) for k, (apart, _) in lasting.items()):
+            if any(uniqueness == 1 and set(k) < set(key) for k, (uniqueness, _) in stable.items()):
                 continue
-            apart = count_groups(group_codes([moments, *(values[n] for n in key)])) / len(rows)
-            if apart > _APART:
+            uniqueness = count_groups(group_codes([moments, *(values[n] for n in key)])) / len(rows)
+            if uniqueness > _APART:
                 count = count_groups(group_codes([values[name] for name in key]))
                 is_named = all(name in ids or table.columns[name].dtype == "str" for name in key)
-                if is_named or count <= min(_TURNOVER * most_at_once, len(rows) / 2):
-                    lasting[key] = apart, count
+                if is_named or count <= min(_TURNOVER * max_active, len(rows) / 2):
+                    stable[key] = uniqueness, count
                 else:
                     doubtful[key] = count
-    if lasting:
+    if stable:
         # A few duplicate rows are no reason to add a column that happens to tell some apart.
-        fewest = min(count for _, count in lasting.values())
+        min_count = min(count for _, count in stable.values())
         close = [
             key
-            for key, (_, count) in lasting.items()
-            if count <= 1.5 * fewest or set(key) <= set(ids)
+            for key, (_, count) in stable.items()
+            if count <= 1.5 * min_count or set(key) <= set(ids)
         ]
-        best = min(close, key=lambda key: (-lasting[key][0], lasting[key][1]))
+        best = min(close, key=lambda key: (-stable[key][0], stable[key][1]))
         return tuple(name for name in table.columns if name in best)
     guesses = [",".join(key) for key in sorted(doubtful, key=lambda key: doubtful[key])[:5]]
-    answer = guidance.ask("Which columns name a series?", guesses) if guesses else ""
+    answer = guidance.ask("Which columns identify a series?", guesses) if guesses else ""
     chosen = tuple(name.strip() for name in answer.split(","))
     if set(chosen) <= set(names):
         return chosen
@@ -87,7 +87,7 @@ def series_key(
     raise BadInput(
         f"{table.name} has several rows at one {time}, and it is not clear which columns tell "
         "their series apart",
-        f"{hint}, or leave out --ahead.",
+        f"{hint}, or remove --ahead.",
     )
 
 

@@ -1,4 +1,4 @@
-"""Points out series that leave out periods, as sales do on days when nothing was sold."""
+"""Warns about time series with missing periods, such as days without sales."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _PERIODS = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks"}
 
 
 def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str) -> Iterator[str]:
-    """A note if series lack rows between their first and their last."""
+    """Warns if series have gaps between their first and last rows."""
     codes, column = key_codes(table, key), table.columns[time]
     is_counted = (codes >= 0) & is_plausible(numbers(column))
     instants = column.values.filter(is_counted).cast(pa.timestamp("us", table.format.zone or "UTC"))
@@ -36,14 +36,14 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
     if is_common or (absent >= np.maximum(_FEWEST_ABSENT, _SHARE_OF_ONE * expected)).any():
         yield (
             f"Check: {table.name} has no row for {absent.sum():,} of the {expected.sum():,} {unit} "
-            "that its series cover, and the model learns only from the others. If no row means "
+            "that its series cover, and the model trains only on the others. If no row means "
             f"that {label} is zero, forecasts will be too high: add those rows with 0, and run "
             "init again."
         )
 
 
 def _grid(times: Ints) -> tuple[Ints, str] | None:
-    """Numbers sorted, distinct times by period, and names the period; None if there is none."""
+    """Returns each sorted time's period index and the period's name, or None if irregular."""
     shortest = np.diff(times).min()
     if shortest >= 28 * DAY - HOUR:
         months = times.astype("datetime64[us]").astype("datetime64[M]").astype(np.int64)

@@ -16,11 +16,11 @@ from tondo.training.package.arrays import Floats
 
 _FEWEST_PERIODS = 3
 _CHANCE = 40
-"""Divided by the number of rows, a share of the outcome that is not explained by chance."""
+"""The noise margin for explained variance, before division by the row count."""
 
 
 def stamped_period(times: Column, zone: str) -> str:
-    """The longest period, from a year to a day, at whose start all times are; "" if none."""
+    """Returns the longest period (year to day) to which all times are aligned, or ""."""
     stamps = times.values.drop_null().unique().cast(pa.timestamp("us", zone))
     local = np.asarray(pc.local_timestamp(stamps))
     days = local.astype("datetime64[D]")
@@ -34,7 +34,7 @@ def stamped_period(times: Column, zone: str) -> str:
 
 
 def has_some_dates(times: Column, zone: str) -> bool:
-    """Whether far more rows are at midnight than at any other time, so that they lack a time."""
+    """Checks for a spike at midnight, which suggests that some rows have only a date."""
     local = pc.local_timestamp(times.values.drop_null().cast(pa.timestamp("us", zone)))
     clocks, counts = np.unique(np.asarray(local.cast(pa.int64())) % DAY, return_counts=True)
     return bool(len(clocks) > 1 and clocks[0] == 0 and counts[0] > 5 * counts[1:].max())
@@ -57,9 +57,9 @@ def changes_with_outcome(
     # Whether there is a next row, as after a customer has left, must not count for either.
     is_inner = ~np.isnan(last + following)
 
-    def explained(each: Floats) -> float:
-        return evidence.explained(np.where((rows >= 0) & is_inner[rows], each[rows], np.nan))
+    def score(series: Floats) -> float:
+        return evidence.explained(np.where((rows >= 0) & is_inner[rows], series[rows], np.nan))
 
-    baseline = explained(np.zeros(len(values)))
-    others: Sequence[float] = [explained(each) - baseline for each in (following, values)]
-    return explained(last) - baseline > max(2 * others[0], others[1]) + _CHANCE / len(rows)
+    baseline = score(np.zeros(len(values)))
+    others: Sequence[float] = [score(series) - baseline for series in (following, values)]
+    return score(last) - baseline > max(2 * others[0], others[1]) + _CHANCE / len(rows)

@@ -1,4 +1,4 @@
-"""Spells names and values as Python source."""
+"""Formats names and values as Python source."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ WIDTH = 92
 
 
 def word(name: str) -> str:
-    """A column's name as the name of a feature: ASCII letters, digits and single underscores."""
+    """Converts a column name to a feature name: ASCII letters, digits and single underscores."""
     text = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode()
     text = re.sub(r"[^A-Za-z0-9]+", "_", text).strip("_")
     return text if text[:1].isalpha() else f"x_{text}".rstrip("_")

@@ -27,13 +27,13 @@ def group_split_notes(table: Table, key: Sequence[str], why: str) -> Iterator[st
     """The notes for a split that keeps groups together. ``why`` is a clause, or empty."""
     names = " and ".join(key)
     yield (
-        f"Rows with the same {names} stay together{why}: the model is tested on others than it "
-        "learned from. --key names another column."
+        f"Rows with the same {names} stay together{why}: the model is tested on groups that it "
+        "was not trained on. Use --key to choose another column."
     )
 
 
 def memorized_note(table: Table, memorized: Memorized, *, is_held_out: bool) -> str:
-    """Both scores of a trial and, unless the groups are held out, how to hold them out."""
+    """Reports trial scores with and without a group split, and how to enable one if needed."""
     key = memorized.key
     groups = f"rows with the same {' and '.join(key)}" if key else "adjacent rows of the file"
     scores = (

@@ -33,18 +33,18 @@ _SAME, _ALIKE = 0.9, 0.1
 """Agreements within groups: nearly equal rows, and more than chance."""
 _MEASUREMENTS, _MOST_LEVELS = 8, 100
 _LARGEST_GROUP = 0.2
-"""A value with more of the rows than this is a default or a limit, and not a subject."""
+"""A value in more than this fraction of rows is a default or a cap, not a subject."""
 _MOST_COLUMNS, _APART, _KNOWN = 6, 0.95, 0.98
-"""The most columns that together identify rows, the share of rows that they tell apart, and the
-share in which each of them is known."""
+"""Limits for a row key: its column count, its fraction of unique rows, and each column's
+non-null fraction."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """Who or what several rows are about, such as a patient.
+    """An entity that several rows describe, such as a patient.
 
     ``has_one_outcome`` says that its rows share their outcome, so that a model could score well by
-    recognising the subject.
+    recognizing the subject.
     """
 
     key: tuple[str, ...]
@@ -78,7 +78,7 @@ def find_subject(
         if count_groups(codes) > column.known - _FEWEST_REPEATS:
             continue
         agreement = group_agreement(codes, outcomes)
-        is_one = has_one_outcome(agreement, outcome)
+        same_label = has_one_outcome(agreement, outcome)
         is_id = column.name in ids
         is_person = is_id and _may_be_people(column)
         others = [values for name, values in measurements.items() if name != column.name]
@@ -86,17 +86,17 @@ def find_subject(
         repeated = repeated if len(repeated) >= max(2, len(others) / 2) else []
         if is_id:
             is_alike = agreement > _ALIKE and (bool(repeated) or not is_category(column))
-            is_subject = is_person or is_one or is_alike
+            is_subject = is_person or same_label or is_alike
         else:
-            signs = [*repeated, *([outcomes[:, 0]] if is_one else [])]
+            signals = [*repeated, *([outcomes[:, 0]] if same_label else [])]
             is_spread = np.bincount(codes + 1)[1:].max() < _LARGEST_GROUP * len(codes)
-            is_subject = is_spread and any(is_arbitrary(column, values) for values in signs)
+            is_subject = is_spread and any(is_arbitrary(column, values) for values in signals)
         if not is_subject:
             continue
-        if column.known >= (0.8 if is_one else _KNOWN) * len(codes):
+        if column.known >= (0.8 if same_label else _KNOWN) * len(codes):
             # If a coarser id decides the outcome, as a household may, its rows stay together.
-            size = -column.distinct if is_id and is_one else column.distinct
-            ranks[column.name] = is_one, is_id, is_person and not is_one, size
+            size = -column.distinct if is_id and same_label else column.distinct
+            ranks[column.name] = same_label, is_id, is_person and not same_label, size
     best = max(ranks, key=lambda name: ranks[name], default="")
     return Subject((best,), ranks[best][0]) if best else None
 
@@ -115,29 +115,29 @@ def _head(column: Column) -> Column:
 
 def _groupings(columns: Sequence[Column]) -> Iterator[Column]:
     for column in columns:
-        fewest = _FEWEST_PEOPLE if _may_be_people(column) else _FEWEST_GROUPS
-        if column.is_key and fewest <= column.distinct <= column.known - _FEWEST_REPEATS:
+        minimum = _FEWEST_PEOPLE if _may_be_people(column) else _FEWEST_GROUPS
+        if column.is_key and minimum <= column.distinct <= column.known - _FEWEST_REPEATS:
             yield column
 
 
 def has_one_outcome(agreement: float, outcome: Outcome) -> bool:
     """Whether this ``group_agreement`` means that the rows of a group share their outcome."""
-    # A quantity may honestly be almost constant, as latitude is within a state.
+    # A quantity may legitimately be almost constant, as latitude is within a state.
     return agreement > (0.999 if outcome.answer == "value" else _SAME)
 
 
 def is_arbitrary(column: Column, values: Floats) -> bool:
-    """Whether neighbouring numbers have unrelated values, as ids have and ages have not."""
+    """Checks whether adjacent numbers have unrelated values, which holds for ids but not ages."""
     if column.dtype == "str":
         return True
-    own = numbers(column)
-    ranks = np.where(np.isnan(own), -1, np.unique(own, return_inverse=True)[1])
+    keys = numbers(column)
+    ranks = np.where(np.isnan(keys), -1, np.unique(keys, return_inverse=True)[1])
     means = group_means(ranks, values)
     return correlation(means[1:], means[:-1]) < 0.5
 
 
 def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float) -> int:
-    """A seed for a random split that gives each part about its share, even of a few groups."""
+    """Returns a seed that keeps split sizes close to their targets, even with few groups."""
     if count_groups(key_codes(table, by)) > _FEW_GROUPS:
         return 0
     rows = pa.table({name: table.columns[name].values[:_SAMPLE] for name in by})
@@ -151,10 +151,10 @@ def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float)
 
 
 def row_identity(table: Table, outcome: Column) -> list[str]:
-    """The fewest columns that tell most rows apart; rows that lack one of them are not learned."""
-    known = [each for each in table.columns.values() if each.known > _KNOWN * table.rows]
-    known = [each for each in known if each.name != outcome.name] or list(table.columns.values())
-    usable = [each for each in known if each.name != outcome.name and "<" not in each.dtype]
+    """Returns a minimal, nearly unique key. Rows with a null in it are excluded from training."""
+    dense = [each for each in table.columns.values() if each.known > _KNOWN * table.rows]
+    dense = [each for each in dense if each.name != outcome.name] or list(table.columns.values())
+    usable = [each for each in dense if each.name != outcome.name and "<" not in each.dtype]
     usable.sort(key=lambda column: (-column.distinct, not column.is_key))
     complete = [column for column in usable if column.known == table.rows][:_MOST_COLUMNS]
     names = [column.name for column in complete]

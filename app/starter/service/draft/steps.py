@@ -37,7 +37,7 @@ class Cast:
 
 @dataclass(frozen=True, slots=True)
 class AddConstant:
-    """Adds a column that has its own name as the value of all rows."""
+    """Adds a constant column whose value is the column's name."""
 
     column: str
 
@@ -76,7 +76,7 @@ class FillStart:
 
 @dataclass(frozen=True, slots=True)
 class MarkFilled:
-    """Replaces a column by whether it has a value, which must be ``mark``."""
+    """Converts a column to bool: ``mark`` becomes true and blank becomes false."""
 
     column: str
     mark: str
@@ -113,7 +113,7 @@ class DropLater:
 
 @dataclass(frozen=True, slots=True)
 class AddUp:
-    """Leaves one row for each key. ``totals`` pairs names with a function and its arguments."""
+    """Aggregates rows by key. ``totals`` pairs names with a function and its arguments."""
 
     keys: tuple[str, ...]
     totals: tuple[tuple[str, tuple[str, ...]], ...]

@@ -27,16 +27,16 @@ _WORD = re.compile(r"\d+|[^\W\d_]+")
 _PERIODS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "batch"})
 """Words that come before the number of a period or part."""
 _VERSION = re.compile(r"\(\d+\)$|(?<![a-z])(?:v|ver|version|rev|copy)[ _-]?\d+")
-"""Such files are probably copies of each other, and joining them would double their rows."""
+"""Matches names of probable copies, which would duplicate rows if concatenated."""
 _VALUE = re.compile(r"-?\d[-+\d.,:/ TZ]*")
 """A number or a time."""
 _SHARED = 0.6
-"""The share of all their columns that files must have in common to be one table."""
+"""The fraction of columns that files must share to form one table."""
 
 
 @dataclass(frozen=True, slots=True)
 class TableFiles:
-    """The files of a table. ``path`` is its folder if it has one to itself, else its first file."""
+    """A table's files. ``path`` is its dedicated folder, or else its first file."""
 
     name: str
     path: Path
@@ -50,13 +50,13 @@ def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
     their columns. Otherwise each file of a folder is a table, and so is each folder in it. Raises
     NotFound for a missing path, and BadInput for a file that cannot be read.
     """
-    places = {place.resolve(): place for path in paths for place in _places(path)}
+    candidates = {entry.resolve(): entry for path in paths for entry in _places(path)}
     series: dict[str, list[TableFiles]] = {}
-    for place in places.values():
-        files = list(map(data_file, _files_in(place))) if place.is_dir() else []
+    for entry in candidates.values():
+        files = list(map(data_file, _files_in(entry))) if entry.is_dir() else []
         _require_headers(files, format)
-        table = TableFiles(_name(_stem(place)), place, files or data_files([place]))
-        series.setdefault(_series_name(place), []).append(table)
+        table = TableFiles(_name(_stem(entry)), entry, files or data_files([entry]))
+        series.setdefault(_series_name(entry), []).append(table)
     return [table for name, parts in series.items() for table in _joined(name, parts, format)]
 
 
@@ -74,8 +74,8 @@ def _has_data(path: Path) -> bool:
         return False
     if path.is_dir():
         return any(map(_has_data, path.iterdir()))
-    endings = [ending.lower() for ending in path.suffixes if ending.lower() not in COMPRESSED]
-    return path.is_file() and bool(endings) and endings[-1] in KINDS
+    suffixes = [suffix.lower() for suffix in path.suffixes if suffix.lower() not in COMPRESSED]
+    return path.is_file() and bool(suffixes) and suffixes[-1] in KINDS
 
 
 def _files_in(folder: Path) -> Iterator[Path]:
@@ -94,21 +94,21 @@ def _name(text: str) -> str:
 
 
 def _series_name(path: Path) -> str:
-    """A file's name without dates and numbers; that of its folder if nothing else is left."""
+    """Returns a file's name without dates and numbers, falling back to the folder name."""
     stem = unicodedata.normalize("NFC", _stem(path)).casefold()
     if _VERSION.search(stem):
         return stem
     words = [] if re.match(r"part-\d", stem) else _WORD.findall(stem)
-    kept = [
+    name_words = [
         word
         for word, after in zip(words, [*words[1:], ""], strict=False)
         if not (word.isdigit() or is_month(word) or (word in _PERIODS and after.isdigit()))
     ]
-    return _name("_".join(kept) or path.absolute().parent.name)
+    return _name("_".join(name_words) or path.absolute().parent.name)
 
 
 def _joined(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[TableFiles]:
-    """One table if the parts have similar columns, else the parts."""
+    """Merges the parts into one table if their columns are similar."""
     if len(parts) == 1:
         return parts
     if len({_without_endings(part.path) for part in parts}) < len(parts):
@@ -126,7 +126,7 @@ def _joined(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[
 
 
 def _require_headers(files: Sequence[DataFile], format: Format) -> None:
-    """Raises BadInput if a file starts with values where another of its width has names."""
+    """Raises BadInput if a file lacks the header that another file of the same width has."""
     headers = [(file, open_file(file, format, {}).names) for file in files if file.kind != "json"]
     named = {len(row): (file, row) for file, row in headers if not any(map(_VALUE.fullmatch, row))}
     for file, row in headers:

@@ -1,4 +1,4 @@
-"""Reads a user's files as tables whose columns have types, and describes the columns."""
+"""Reads a user's files into typed tables with column statistics."""
 
 from __future__ import annotations
 
@@ -76,37 +76,40 @@ class Column:
 
     @property
     def is_unique(self) -> bool:
-        """Whether every row has a value of its own."""
+        """Whether all values are distinct and non-null."""
         return bool(self.distinct == len(self.values) > 0)
 
     @property
     def is_key(self) -> bool:
-        """Whether it can be the key of an entity."""
+        """Whether the column's type is valid for an entity key."""
         return self.dtype in ("str", "int")
 
     @property
     def has_years(self) -> bool:
-        """Whether its values are numbers that may be years."""
+        """Whether the column holds numbers that may be years."""
         return self.dtype in ("int", "float") and are_years(self.values)
 
     @cached_property
     def times(self) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
-        """The values of a time in UTC µs, without nulls."""
+        """The column's non-null timestamps in UTC µs."""
         return np.asarray(self.values.drop_null().cast(pa.int64()))
 
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table of a project, from one or more files.
+    """A table read from one or more files.
 
-    ``left_out`` has the columns that cannot be read, with the reasons. ``zone`` was assumed for
-    times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
-    the user what was decided while reading, such as leaving out a row of totals.
-    ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
-    ``local_zone`` is the time zone that the user named or the file stores, if any.
-    ``changes`` says what was added to it before its links were followed. ``file_rows`` has the
-    number of rows from each of the ``files``. ``scientific`` names a cell such as 4.1E+12 for each
-    column of floats that has one.
+    Attributes:
+        left_out: The unreadable columns, with reasons.
+        zone: The time zone assumed for naive timestamps.
+        headers: The column names as spelled in the files.
+        notes: Decisions made while reading, such as skipping a totals row.
+        unread_times: Columns that may be times but were not parsed as such.
+        local_zone: The time zone specified by the user or stored in the file, if any.
+        steps: The steps that produce this table from its files.
+        changes: Descriptions of the changes made before links were followed.
+        file_rows: The row count of each file.
+        scientific: An example cell, such as 4.1E+12, for each float column that has one.
     """
 
     name: str
@@ -163,10 +166,7 @@ class Table:
         return replace(self, notes=[*self.notes, note])
 
     def as_one_series(self) -> Table:
-        """The table with a column that has the same text in all rows.
-
-        The history of an entity needs its key.
-        """
+        """Returns the table with a constant key column, since history features need a key."""
         same = Column(SERIES, "str", pa.array([SERIES] * self.rows))
         steps = (*self.steps, AddConstant(SERIES))
         return replace(self, columns={SERIES: same, **self.columns}, steps=steps)
@@ -191,7 +191,7 @@ def read_tables(
         if names.count(name) > 1:
             raise BadInput(f"two files would become the table {name}", "Rename one of them.")
     if not groups:
-        raise BadInput("there are no data files", "Name them with --data.")
+        raise BadInput("no data files found", "Specify them with --data.")
     times = [time] if isinstance(time, str) else time
     return [
         _read(each, format, _naming(each, *times), _naming(each, predict), _naming(each, *codes))
@@ -285,7 +285,7 @@ def _stored_zone(raws: Sequence[RawColumn]) -> str:
 
 
 def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
-    """The files that lack a column. JSON leaves out fields that have no value."""
+    """The files that lack a column. JSON omits fields that have no value."""
     having = {file.path for file in raw.files}
     return [file for file in files if file.path not in having and file.kind != "json"]
 
@@ -293,7 +293,7 @@ def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
 def _typed(
     files: Sequence[DataFile], findings: dict[str, Finding], format: Format, optional: Sequence[str]
 ) -> tuple[dict[Path, pa.Table], Format, Remarks]:
-    """The first rows by file as ``ingest`` will read them, the format for that, and its remarks.
+    """Parses rows as ``ingest`` would. Returns them by file, with the format and remarks.
 
     Times without a zone are taken as UTC. A column that cannot be read after all loses its type in
     ``findings``.

@@ -38,7 +38,7 @@ class _Candidate:
 
 
 class Tenants:
-    """Records the tenant of each key in ``links``, and links the tenants' columns too.
+    """Detects each key's tenant, records it in ``links`` and links the tenant columns.
 
     ``notes`` say what was decided.
     """
@@ -59,7 +59,7 @@ class Tenants:
         self._drop_shortcuts()
 
     def assumptions(self, keys: Iterable[ColumnName]) -> Iterator[str]:
-        """States that each key has no tenant, unless the data or the user has settled that."""
+        """Yields a note for each key that is assumed, without evidence, to be globally unique."""
         settled = {*self._settled, *((t, name) for (t, _), name in self._links.tenants.items())}
         for key in keys:
             if key in settled or key[1] not in self._tables[key[0]].columns:
@@ -105,15 +105,16 @@ class Tenants:
         )
 
     def _decide(self, columns: Sequence[ColumnName]) -> bool:
-        """Decides for the key with these columns; returns False if there is no evidence."""
+        """Determines the tenant of a key's columns. Returns False if there is no evidence."""
         for key in columns:
             if (tenant := self._guidance.within.get(key)) is not None:
                 if tenant not in ("", FILE):
                     self._apply(_Candidate(key, tenant), columns)
                 return True
-        most = max(self._column(key).distinct for key in columns)
+        max_count = max(self._column(key).distinct for key in columns)
         if any(
-            self._column(key).is_unique and (_is_own(key) or self._column(key).distinct == most)
+            self._column(key).is_unique
+            and (_is_own(key) or self._column(key).distinct == max_count)
             for key in columns
         ):
             return True
@@ -151,11 +152,11 @@ class Tenants:
                 yield _Candidate(key, tenant, "Both are named by --key", is_certain=True)
             elif scopes.is_unique:
                 if is_list and (others or is_id):
-                    why = f"In {table.name}, only both together identify a row"
+                    why = f"In {table.name}, it takes both to identify a row"
                     is_alone = not (others or lasts) and bool(stem(name))
                     yield _Candidate(key, tenant, why, is_common or is_alone)
             elif attributes := scopes.attributes(over_time=lasts):
-                why = f"In {table.name}, only both together determine {attributes[0]}"
+                why = f"In {table.name}, it takes both to determine {attributes[0]}"
                 is_strong = names_an_entity(tenant) or len(attributes) > 1
                 if event_time(table) in attributes:  # as for any two keys that rarely meet twice
                     is_strong = scopes.counts_events
@@ -167,10 +168,10 @@ class Tenants:
                 is_everywhere = all(self._counterpart(table.name, tenant, each) for each in others)
                 yield _Candidate(key, tenant, why, is_strong and is_everywhere)
             elif (is_id or column.dtype == "str") and scopes.has_own_ranges:
-                yield _Candidate(key, tenant, f"The numbering starts again in each {tenant}")
+                yield _Candidate(key, tenant, f"The numbering restarts in each {tenant}")
 
     def _possible_tenants(self, key: ColumnName, *, lasts: bool) -> list[Column]:
-        """The columns that may be tenants, ids first. A period is none for a key that ``lasts``."""
+        """Returns candidate tenant columns, ids first. Skips periods if the key ``lasts``."""
         table, size = self._tables[key[0]], self._column(key).distinct
         periods = {n for step in table.steps if isinstance(step, AddTime) for _, n in step.parts}
         columns = [
@@ -198,7 +199,7 @@ class Tenants:
         links, (table, name), tenant = self._links, candidate.key, candidate.tenant
         tenants = {key: self._counterpart(table, tenant, key[0]) for key in columns}
         links.tenants |= {key: column for key, column in tenants.items() if column}
-        note = f"{table}.{name} is only unique within its {tenant}, so both together are the key."
+        note = f"{table}.{name} is only unique within its {tenant}, so they form a composite key."
         undo = f" {candidate.why}. If that is wrong, add --within {table}.{name}=none."
         self.notes.append(note + undo if candidate.why else note)
         for link in [each for each in links.certain if each.source in tenants]:
@@ -207,7 +208,7 @@ class Tenants:
                 why = f"{lacking[0]} has no {tenant} to say which {name} is meant"
                 links.certain.remove(link)
                 links.mismatched[link] = why
-                self.notes.append(f"Check: {why}, so it is not linked by that. Add that column.")
+                self.notes.append(f"Check: {why}, so this link is skipped. Add that column.")
             elif Link(ends[0], ends[1]) not in links.certain:
                 links.certain.append(Link(ends[0], ends[1]))
 

@@ -1,4 +1,4 @@
-"""Names the texts that a model reads as categories although they have an order or parts."""
+"""Reports string features that are treated as categories despite having order or structure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _HAS_PARTS = r"\d|[,;|{\[]"
 
 
 def text_feature_notes(choices: Choices) -> Iterator[str]:
-    """A warning for each column of durations, and one line for the other such texts."""
+    """Yields a warning per duration column and one note for other structured strings."""
     columns = {name: choices.main.columns[name] for name in choices.inputs}
     for facts in choices.facts:
         columns |= {f"{facts.table.name}.{n}": facts.table.columns[n] for n in facts.features}
@@ -39,5 +39,5 @@ def text_feature_notes(choices: Choices) -> Iterator[str]:
     if others:
         yield (
             f"Read as unordered categories: {', '.join(others)}. For the model to see a number or "
-            "a part of a text, give that its own column."
+            "a part of a string, move it to its own column."
         )

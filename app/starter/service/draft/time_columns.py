@@ -51,7 +51,7 @@ _PLACEHOLDER = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036
 _YEARS = (1_500, 2_200)
 _FEWEST_DAYS, _FEWEST_ROWS = 20, 100
 _FAR = 5
-"""How many times the span of other values a time must be away from them to be a mistake."""
+"""A time is an outlier if its distance from the others exceeds this multiple of their span."""
 
 
 def is_like_dates(values: Values) -> bool:
@@ -61,12 +61,12 @@ def is_like_dates(values: Values) -> bool:
 
 def are_years(numbers: pa.Array) -> bool:
     """Whether nearly all numbers may be years."""
-    known = np.asarray(numbers.drop_null().cast(pa.float64(), safe=False))
-    return bool(len(known) and ((known >= _YEARS[0]) & (known < _YEARS[1])).mean() >= 1 - RARE)
+    values = np.asarray(numbers.drop_null().cast(pa.float64(), safe=False))
+    return bool(len(values) and ((values >= _YEARS[0]) & (values < _YEARS[1])).mean() >= 1 - RARE)
 
 
 def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str | None, str]:
-    """The order of dates such as 01/02/2025 that a table's values prove, and a note about it.
+    """Infers the field order of dates such as 01/02/2025 and returns it with a note.
 
     Returns None if it has no such dates. Raises BadInput if several orders fit, or none fits all.
     """
@@ -92,7 +92,7 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
         options = " or ".join(f"--dates {order}" for order in ORDERS if order in orders)
         raise BadInput(
             f"{raw.place_of(text)}: {raw.name} is {text!r}, which can be read in several ways",
-            f"Say which comes first with {options}.",
+            f"Specify the order with {options}.",
         )
     (order,) = orders
     return order, f"Dates such as {text!r} are read {order}: see dates= in definitions.py."
@@ -135,7 +135,7 @@ def _micros(column: Column, texts: pa.Array) -> np.ndarray[tuple[int], np.dtype[
 
 
 def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: bool) -> Finding:
-    """How to read a column that looks like dates.
+    """Infers how to parse a column that looks like dates.
 
     Raises BadInput if it ``is_required`` and cannot be read.
     """
@@ -147,18 +147,18 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
         finding.read_as_empty(raw, far, "far from all other times")
         return finding
     text = next(iter(errors))
-    what = f"{raw.place_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
+    problem = f"{raw.place_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
     hint = "Write times like 2025-01-31 or 2025-01-31T10:00:00+01:00."
     day_first, month_first = (first_cell(raw, pattern) for pattern in _PROVEN_ORDERS)
     if day_first and month_first:
-        what = f"the dates have two orders: {day_first}, but {month_first}"
+        problem = f"the dates mix day-first and month-first order: {day_first}, but {month_first}"
     elif column.format.dates in ORDERS and re.match(r"\s*\d\d?\D\d", text):
         hint = f"Check --dates {column.format.dates}, or write times like 2025-01-31."
     if is_required:
-        raise BadInput(what, hint)
+        raise BadInput(problem, hint)
     if _DATE_NAME.search(raw.name) or _TIME_NAME.search(raw.name):
-        return Finding(None, f"{what}. {hint}", error=BadInput(what, hint))
-    return Finding("str", notes=[f"{what}, so the column is read as text."])
+        return Finding(None, f"{problem}. {hint}", error=BadInput(problem, hint))
+    return Finding("str", notes=[f"{problem}, so the column is read as text."])
 
 
 def _far_from_others(column: Column, values: Values, texts: pa.Array) -> list[str]:
@@ -184,13 +184,13 @@ def numbers_as_times(
     As amounts and ids can look the same, the column's name or the order of its values must also
     suggest times. If that is not so but they may be, the finding has no type and only a note.
     """
-    known = numbers.drop_null().cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
-    known = known[~np.isnan(known)]
-    if not len(known) or (is_named_like_an_id(name) and not is_required and "date" not in name):
+    values = numbers.drop_null().cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+    values = values[~np.isnan(values)]
+    if not len(values) or (is_named_like_an_id(name) and not is_required and "date" not in name):
         return None
     is_date = is_required or _DATE_NAME.search(name) is not None
     is_time = is_date or _TIME_NAME.search(name) is not None
-    low, high = _range_of_real_times(known)
+    low, high = _range_of_real_times(values)
     if _SERIALS[0] <= low and high < _SERIALS[1] and not (is_required and column.format.unit):
         is_recent = _RECENT_SERIALS[0] <= low and high < _RECENT_SERIALS[1]
         if column.format.dates == SERIAL and is_time:
@@ -203,7 +203,7 @@ def numbers_as_times(
         return Finding("time")
     is_written_out = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
     stamps = are_stamps(numbers)
-    has_stamps = not column.format.unit and stamps.true_count == len(known)
+    has_stamps = not column.format.unit and stamps.true_count == len(values)
     is_written_out = is_written_out or has_stamps
     first, last = _RECENT_SECONDS
     is_recent = any(first * size <= low and high < last * size for size in UNITS.values())
@@ -224,13 +224,13 @@ def numbers_as_times(
         return Finding("time")
     has_many_days = len(np.unique(times // DAY)) >= _FEWEST_DAYS
     # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
-    if has_many_days and (is_written_out or np.all(np.diff(known) >= 0)):
+    if has_many_days and (is_written_out or np.all(np.diff(values) >= 0)):
         return Finding("time", notes=[f"Numbers in {name} are read as times."])
     return _unsure(name, "times")
 
 
 def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
-    """The least and the greatest number, apart from open ends that a load can read."""
+    """Returns the minimum and maximum, ignoring open-ended dates such as 99991231."""
     for first, last, ends in _OPEN_ENDS:
         others = numbers[~np.isin(numbers, ends)]
         if len(others) and first <= others.min() and others.max() < last:
@@ -239,13 +239,13 @@ def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
 
 
 def are_placeholders(numbers: pa.Array) -> pa.Array:
-    """Which numbers are what databases write for "no time", however many rows have them."""
+    """Returns a mask of the numbers that databases use for a missing time."""
     texts = numbers.cast(pa.int64(), safe=False).cast(pa.string())
     return pc.match_substring_regex(texts, _PLACEHOLDER).fill_null(False)
 
 
 def odd_numbers(numbers: pa.Array) -> pa.Array:
-    """The numbers that cannot be times like most others, such as 0 or 20251340."""
+    """Returns the numbers that are invalid in the column's time format, like 0 or 20251340."""
     distinct = numbers.drop_null().unique()
     middle = pc.approximate_median(numbers).as_py()
     sizes = distinct.cast(pa.float64(), safe=False)
@@ -259,6 +259,6 @@ def odd_numbers(numbers: pa.Array) -> pa.Array:
     return distinct.filter(is_odd)
 
 
-def _unsure(name: str, what: str) -> Finding:
-    note = f"{name} is read as numbers. If they are {what}, add --time {name}."
-    return Finding(None, f"the numbers in {name} may be {what}", notes=[note])
+def _unsure(name: str, kind: str) -> Finding:
+    note = f"{name} is read as numbers. If they are {kind}, add --time {name}."
+    return Finding(None, f"the numbers in {name} may be {kind}", notes=[note])

@@ -1,4 +1,4 @@
-"""The option --time, and the question that it answers when a table's time is in doubt."""
+"""Resolves the --time option and determines each table's event time."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ from tondo.app.starter.service.draft.tables import Table
 
 @dataclass(frozen=True, slots=True)
 class TimeChoice:
-    """``column`` is the event time of the table to learn from, or "" if it has none.
+    """The resolved --time options.
 
-    ``timeless`` has the tables of which the user says that they have no time.
+    ``column`` is the training table's event time, or "" if it has none. ``timeless`` lists the
+    tables that the user declared to have no time.
     """
 
     column: str
@@ -46,7 +47,7 @@ class TimeChoice:
 
 
 def named_columns(options: Sequence[str]) -> list[str]:
-    """Those of the options that name a column."""
+    """Returns the --time values that refer to columns rather than ``none``."""
     return [text for text in options if not _is_none(text)]
 
 
@@ -76,11 +77,11 @@ def read_time_options(
             raise BadInput(
                 f"--time {text} cannot change the time of {table.name}, which is "
                 f"{usual or 'not filled in often enough'}",
-                "Leave out this option, or remove that column from the file.",
+                "Omit this option, or remove that column from the file.",
             )
         is_changed = not any(by_name[table.name].steps == each.steps for each in tables)
         if times.setdefault(table.name, name) != name or is_changed:
-            raise BadInput(f"--time is given twice for {table.name}", "Leave out one of the two.")
+            raise BadInput(f"--time is given twice for {table.name}", "Remove one of them.")
         by_name[table.name] = table
     timeless = frozenset(table for table, name in times.items() if not name)
     if main.name not in times:
@@ -95,7 +96,7 @@ def read_time_options(
         raise BadInput(
             f"--time {linked[0]} has no effect, because {main.name}, which has the column to "
             "predict, has no time",
-            f"Join that column to the file of {main.name}, or leave out this option.",
+            f"Join that column to the file of {main.name}, or remove this option.",
         )
     if times[main.name]:
         for table in (table for table in tables if table.name not in times):
@@ -123,38 +124,38 @@ def _is_none(text: str) -> bool:
 def _time_column(
     spelling: str, tables: Sequence[Table], main: Table, predicted: ColumnName, guidance: Guidance
 ) -> tuple[Table, str]:
-    is_one = any(_has_column(table, spelling) for table in tables)
-    first, *others = [spelling] if is_one else [part.strip() for part in spelling.split(",")]
-    is_elsewhere = "." in first or (not event_time(main) and is_one)
-    among = tables if is_elsewhere and not _has_column(main, first) else [main]
-    table, column = find_column(among, first, "--time")
+    is_single = any(_has_column(table, spelling) for table in tables)
+    first, *others = [spelling] if is_single else [part.strip() for part in spelling.split(",")]
+    search_all = "." in first or (not event_time(main) and is_single)
+    candidates = tables if search_all and not _has_column(main, first) else [main]
+    table, column = find_column(candidates, first, "--time")
     if others or column.has_years:
         names = [column.name, *(find_column([table], each, "--time")[1].name for each in others)]
         if table is main and predicted[1] in names:
             raise BadInput(
                 f"--time names {predicted[1]}, which is the column to predict",
-                "Name another column with --time.",
+                "Choose another column with --time.",
             )
         dates = [name for name in names if table.columns[name].dtype == "time"]
         if dates and (len(names), len(dates)) != (2, 1):
             raise BadInput(
                 f"{', '.join(names)} cannot be combined into a time",
-                f"Name {dates[0]} alone, or with one column of times of day such as 14:30.",
+                f"Pass {dates[0]} alone, or with one column of times of day such as 14:30.",
             )
         if dates:
             (clock,) = set(names) - set(dates)
             if clock in _reserved(table, predicted, guidance):
                 raise BadInput(
                     f"{clock} becomes part of {dates[0]}, so no other option can name it",
-                    f"Leave {clock} out of --time, or out of the other option.",
+                    f"Remove {clock} from --time or from the other option.",
                 )
             return with_named_time_of_day(table, dates[0], clock), dates[0]
         return with_named_parts(table, names, is_main=table is main)
     if column.dtype != "time":
         times = [name for name, each in table.columns.items() if each.dtype == "time"]
         raise BadInput(
-            f"{column.name} cannot be the time of a row, because its type is {column.dtype}",
-            f"Write --time {' or '.join(times)}." if times else "Leave out --time.",
+            f"{column.name} cannot be the event time, because its type is {column.dtype}",
+            f"Use --time {' or '.join(times)}." if times else "Remove --time.",
         )
     return table, column.name
 

@@ -1,4 +1,4 @@
-"""Recognizes a time that is held in parts, such as the columns year, month and day."""
+"""Detects times that are split across columns such as year, month and day."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _NEARLY_ALL = 0.98
 
 @dataclass(frozen=True, slots=True)
 class TimeParts:
-    """The ``columns`` of a time by their units, and its ``values``.
+    """A time built from several columns: ``columns`` maps each unit to its column.
 
     ``topic`` is the rest of their names, such as "sold" for year_sold and month_sold.
     """
@@ -54,7 +54,7 @@ class TimeParts:
     values: Column
 
     def option(self, table: str = "") -> str:
-        """The option that chooses it; ``table`` is needed unless it has the column to predict."""
+        """Returns the --time option for these columns. Pass ``table`` for a linked table."""
         return f"--time {f'{table}.' if table else ''}{','.join(self.columns.values())}"
 
     def __str__(self) -> str:
@@ -72,16 +72,16 @@ def unit_and_topic(header: str) -> tuple[str, str]:
 
 
 def is_calendar_part(name: str) -> bool:
-    """Whether a column is simply named month or the like. Short forms such as hr mean more."""
+    """Checks whether a name is a full unit name such as month. Abbreviations are ambiguous."""
     return name in _UNITS.values()
 
 
 def parts_of(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeParts:
-    """The time that columns, given by their units, make together."""
+    """Combines columns, keyed by unit, into a time."""
     parts, year = dict(columns), table.columns[columns["year"]]
     if year.dtype == "float" and len(parts) == 1:
         months = np.asarray(year.values.drop_null()) * 12
-        # 2000.08 is February, rounded. Other fractions are a share of the year.
+        # 2000.08 is February, rounded. Other fractions are decimal years.
         if (np.abs(months - months.round()) > 0.07).any():
             parts = {"decimal_year": year.name}
     rows = pa.table({name: table.columns[name].values for name in parts.values()})
@@ -101,7 +101,7 @@ def with_time(table: Table, name: str, parts: TimeParts) -> Table:
 
 
 def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
-    """For each of some columns that has years, the most exact time that it makes with others."""
+    """Yields the most precise time that each year column forms with the other columns."""
     meanings = {name: unit_and_topic(table.headers.get(name, name)) for name in names}
     for year, (unit, topic) in meanings.items():
         is_named = unit == "year" or year in ("date", "time", "period", "season")

@@ -1,4 +1,4 @@
-"""Shows how times were read wherever their spelling leaves room for another meaning."""
+"""Reports how ambiguous time formats were interpreted."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> 
 
 
 def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[str]:
-    """Warnings for the marks of a wrong export format: hh for HH, or MM for mm."""
+    """Warns about signs of a wrong export format: hh for HH, or MM for mm."""
     local = times.drop_null().unique().cast(pa.timestamp("us", zone))
     if len(local) < _FEWEST_TIMES:
         return
@@ -57,7 +57,7 @@ def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[s
 
 
 def time_range(times: pa.Array) -> str:
-    """The first and the last of some times, for a message."""
+    """Formats the earliest and latest time for a message."""
     ends = pc.min_max(times.cast(pa.int64())).as_py().values()
     first, last = np.array([*ends], "M8[us]").astype("M8[m]").astype(str)
     return f"from {first} to {last}".replace("T00:00", "").replace("T", " ") + " UTC"

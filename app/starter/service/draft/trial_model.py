@@ -1,4 +1,4 @@
-"""A small model that is fitted while drafting, to see what a score would rest on."""
+"""Fits a small model during init to find out which features drive the score."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def fit(features: Floats, targets: Floats, **parameters: float) -> Callable[[Flo
     model = xgboost.train(_PARAMETERS | parameters, data, _ROUNDS)
 
     def predict(rows: Floats) -> Floats:
-        answers = model.inplace_predict(np.clip(rows, -limit, limit))
-        return np.asarray(answers).reshape(-1, targets.shape[1])
+        predictions = model.inplace_predict(np.clip(rows, -limit, limit))
+        return np.asarray(predictions).reshape(-1, targets.shape[1])
 
     return predict
 
 
 class TrialModel:
-    """A model of two thirds of some rows, which is tested on the others."""
+    """A model trained on two thirds of a sample and tested on the rest."""
 
     def __init__(self, columns: Mapping[str, Floats], outcomes: Floats) -> None:
         self._rows = np.random.default_rng(0).permutation(len(outcomes))[:_MOST_ROWS]
@@ -44,7 +44,7 @@ class TrialModel:
         self._targets = (targets - targets.mean(axis=0)) / (spread or 1)
 
     def strongest(self) -> list[str]:
-        """The few columns that the model needs most, by how much shuffling each one hurts."""
+        """Returns the top columns by permutation importance."""
         if not self._can_fit:
             return []
         names = list(self._columns)
@@ -66,7 +66,7 @@ class TrialModel:
         features, errors = self._fit(names)
         squares = errors(features)
         if len(np.unique(self._targets[:, 0])) == 2:
-            # Trees only approximate a curved border, so count mistakes against a constant's.
+            # Trees only approximate a curved boundary, so compare with the majority class.
             steps = np.ptp(self._targets, axis=0)
             mistakes = (squares > (steps**2).sum() / 4).mean()
             common = np.unique(self._targets, axis=0, return_counts=True)[1].max()
@@ -76,7 +76,7 @@ class TrialModel:
     def _fit(
         self, names: list[str], **parameters: float
     ) -> tuple[Floats, Callable[[Floats], Floats]]:
-        """The features of the test rows, and a function from those to the squared errors."""
+        """Fits a model and returns the test features and a squared-error function."""
         features, tested = np.column_stack([self._columns[name] for name in names]), self._tested
         predict = fit(features[tested:], self._targets[tested:], **parameters)
         expected = self._targets[:tested]

@@ -34,8 +34,8 @@ def unnamed_keys(
     by_name = {table.name: table for table in tables}
     decided = {predicted, *links.columns(), *guidance.keep, *guidance.unlinked, *guidance.ids}
     reached, notes = links.reachable(predicted[0]), {}
-    own = [pair for table in tables for pair in _self_references(table)]
-    for source, target in (*_foreign_keys(by_name, links), *own):
+    self_links = [pair for table in tables for pair in _self_references(table)]
+    for source, target in (*_foreign_keys(by_name, links), *self_links):
         column, label = as_key(by_name[source[0]].columns[source[1]]), ".".join(source)
         is_number = column.dtype == "int" and not (is_named_id(column) or is_row_id(column))
         if is_number and source[0] in reached and source not in decided:
@@ -49,7 +49,7 @@ def unnamed_keys(
 def _foreign_keys(
     tables: dict[str, Table], links: Links
 ) -> Iterator[tuple[ColumnName, ColumnName]]:
-    """Likely links to keys too high for a count, and the best to a key that has no link yet."""
+    """Yields likely links to keys too large to be counts, and each unlinked key's best link."""
     linked = links.columns()
     fits: dict[ColumnName, dict[ColumnName, tuple[bool, float]]] = {}
     for link in (link for link in links.possible if link not in links.denied):
@@ -100,7 +100,7 @@ def _is_hierarchy(column: Column, key: Column) -> bool:
 def code_assumptions(
     views: Sequence[History | Facts], routes: Routes, screening: Screening, guidance: Guidance
 ) -> Iterator[str]:
-    """Names the averaged columns with the values 1, 2, 3, …, which counts and codes both have."""
+    """Reports averaged columns with values 1, 2, 3, …, which may be codes rather than counts."""
     columns = []
     for view in views:
         if isinstance(view, History):
@@ -152,7 +152,7 @@ def quantity_notes(
 
 
 def _has_values_of_ids(column: Column) -> bool:
-    """Whether long numbers, which are not rounded, recur as measurements would not."""
+    """Checks for long, unrounded numbers that repeat too often to be measurements."""
     if not _MOST_CODES < column.distinct <= column.known / 3:
         return False
     values = np.unique(np.asarray(column.values.drop_null()))

@@ -1,4 +1,4 @@
-"""Names the parts of the input that are in no table: files, sheets, lines and unnamed columns."""
+"""Reports skipped input: files, sheets, lines and unnamed columns."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ _MOST_NAMES = 8
 
 
 def unread_file_notes(paths: Iterable[Path], read: Iterable[Path]) -> Iterator[str]:
-    """Names whatever the folders among ``paths`` have besides the files that were ``read``."""
+    """Reports the entries in the input folders that were not read."""
     files = {Path(os.path.abspath(file)) for file in read}
     used = files | {folder for file in files for folder in file.parents}
     names: dict[str, list[str]] = {}
     for root in dict.fromkeys(Path(os.path.abspath(path)) for path in paths):
         for path in _unread_paths(root, used):
             names.setdefault(_reason(path), []).append(str(path.relative_to(root)))
-    for why, group in names.items():
-        yield f"Not read: {_first_names(group)}: {why}."
+    for reason, group in names.items():
+        yield f"Not read: {_first_names(group)}: {reason}."
 
 
 def _unread_paths(folder: Path, used: Set[Path]) -> Iterator[Path]:
@@ -39,21 +39,21 @@ def _reason(path: Path) -> str:
     if path.name.startswith((".", "_", "~$")):
         return "names that start with ., _ or ~$ are skipped. If that is data, rename it"
     if path.is_symlink():
-        return "a link that leads to no further data"
+        return "a symlink with no additional data"
     if path.is_dir():
         return "no data files inside"
     return "not a known type of data file. If that is data, save it as .csv or .parquet"
 
 
 def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str]:
-    """Names what is skipped in the files of a table, once for all files that have the same."""
+    """Reports skipped sheets, lines and columns, grouping files with the same omission."""
     names_by_part: dict[tuple[str, str], list[str]] = {}
     for file in files:
         yield from _sheet_notes(file, format)
         for part in _unread_parts(open_file(file, format, {})):
             names_by_part.setdefault(part, []).append(file.name)
-    for (what, why), names in names_by_part.items():
-        yield f"Not read: {what} of {_first_names(names)}: {why}."
+    for (what, reason), names in names_by_part.items():
+        yield f"Not read: {what} of {_first_names(names)}: {reason}."
 
 
 def _unread_parts(reader: Reader) -> Iterator[tuple[str, str]]:

@@ -65,13 +65,13 @@ class UnreadTime:
     may_be_category: bool = False
 
     def hint(self, table: str = "") -> str:
-        """What to do if it is a time; ``table`` is needed unless it has the column to predict."""
+        """Returns a hint for reading the column as a time. Pass ``table`` for a linked table."""
         name = shlex.quote(f"{table}.{self.column}" if table else self.column)
         return self.remedy or f"If it is a time, add --time {name}."
 
 
 def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = False) -> bool:
-    """Whether values are such as Nov-25, or such as 950324 under the name of a date."""
+    """Checks whether values look like Nov-25, or like 950324 in a column named like a date."""
     is_text = pa.types.is_string(values.type) or pa.types.is_large_string(values.type)
     is_named = is_required or _NAME.search(name) is not None
     is_number = pa.types.is_integer(values.type) or pa.types.is_floating(values.type)
@@ -88,7 +88,7 @@ def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = Fals
 
 
 def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
-    """For a column that was not read as a time: whether its name or its values say it is one."""
+    """Returns an ``UnreadTime`` if an unparsed column's name or values suggest a time."""
     if _BIRTH.search(raw.name) or says_id(raw.name):
         return None
     values = raw.texts() if raw.parts else raw.typed[0]
@@ -115,7 +115,7 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
 
 
 def short_time_texts(raw: RawColumn, *, is_required: bool) -> pa.Array | None:
-    """The values of a column as text, if they look like such times."""
+    """Returns a column's values as strings if they look like Nov-25 or 950324."""
     parts = [*([raw.texts()] if raw.parts else []), *raw.typed]
     if not parts or (_BIRTH.search(raw.name) and not is_required):  # their century is unclear
         return None
@@ -127,7 +127,7 @@ def short_time_texts(raw: RawColumn, *, is_required: bool) -> pa.Array | None:
 def read_short_times(
     raw: RawColumn, column: Column, texts: pa.Array, *, is_fixed: bool
 ) -> tuple[str, Finding] | UnreadTime:
-    """The ``dates`` option and the finding for such times, if only one reading fits.
+    """Infers the ``dates`` option and the finding for short dates, if only one format fits.
 
     ``is_fixed`` says that other columns of the table need the option that ``column`` has.
     """
@@ -139,8 +139,8 @@ def read_short_times(
         if are_few and not (errors and raw.typed):
             mistakes[dates] = [*errors]
             times[dates] = cast_column(trial, values.without(errors), "time")
-    fewest = min(map(len, mistakes.values()), default=0)
-    readings = [dates for dates, errors in mistakes.items() if len(errors) == fewest]
+    min_errors = min(map(len, mistakes.values()), default=0)
+    readings = [dates for dates, errors in mistakes.items() if len(errors) == min_errors]
     example = values.texts[0].as_py()
     start = f"{raw.files[0].name}: {raw.name} has values such as {example!r}, which"
     rewrite = "If it is a time, write it like 2025-01-31."

@@ -17,7 +17,7 @@ from tondo.app.starter.service.draft.tables import Table
 def unused_tables(
     tables: Sequence[Table], main: str, links: Links, routes: Routes
 ) -> dict[str, str]:
-    """The reason for each table that the model reads nothing from."""
+    """Maps each unused table to the reason why it is unused."""
     reached = links.reachable(main)
     reasons = {}
     for table in tables:
@@ -26,7 +26,7 @@ def unused_tables(
             holder = routes.merged[holder]
         if name in links.apart:
             reasons[name] = (
-                f"it seems to have other rows of the same kind as {main}, as a test set has. If "
+                f"it seems to have other rows of the same kind as {main}, like a test set. If "
                 f"it describes them instead, add --link {main}.COLUMN={name}.COLUMN"
             )
         elif name not in reached:
@@ -45,7 +45,7 @@ def unused_tables(
 
 
 def _direct_link(name: str, main: str, links: Links) -> str:
-    """A sentence about a key of a distant table that ``main`` may have, too."""
+    """Returns a hint if ``main`` may link directly to a distant table, or ""."""
     for link, why in links.mismatched.items():
         if link.tables == {name, main}:
             return f". Note that {why}"
@@ -75,7 +75,7 @@ def _not_linked(table: Table, main: str, links: Links, reached: set[str]) -> str
     option = f"--link {main}.COLUMN={name}.COLUMN"
     if others := sorted(links.reachable(name) - {name}):
         linked = " and ".join(others)
-        return f"it is linked with {linked}, but not with {main}. Name a link with {option}"
+        return f"it is linked with {linked}, but not with {main}. Add a link with {option}"
     time = time_of_events(table)
     has_keys = any(as_key(column).is_key for column in table.columns.values())
     is_calendar = (
@@ -90,7 +90,7 @@ def _not_linked(table: Table, main: str, links: Links, reached: set[str]) -> str
         )
     if not has_keys:
         return f"it has no integers or text that could be a key. Add a key of {main} to the file"
-    return f"no link to it was found in the names or values of columns. Name one with {option}"
+    return f"no link to it was found in the names or values of columns. Add one with {option}"
 
 
 def link_notes(main: str, links: Links) -> Iterator[str]:

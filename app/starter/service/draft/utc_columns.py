@@ -1,4 +1,4 @@
-"""Heeds the time zones in the names of columns, such as ordered_at_utc."""
+"""Handles time zones in column names, such as ordered_at_utc."""
 
 from __future__ import annotations
 

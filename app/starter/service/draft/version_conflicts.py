@@ -1,4 +1,4 @@
-"""Points out validity periods for which the latest version that has begun is not the valid one."""
+"""Warns about expired or overlapping validity periods."""
 
 from __future__ import annotations
 

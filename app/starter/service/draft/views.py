@@ -18,9 +18,9 @@ _LONGEST_WINDOW = 50 * 365 * DAY
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """What happened to an entity before: the events of a table with the same ``keys``.
+    """A view that aggregates an entity's earlier events, grouped by ``keys``.
 
-    ``columns`` has those keys in the table to learn from. ``windows`` are in µs: events are counted
+    ``columns`` has those keys in the training table. ``windows`` are in µs: events are counted
     in all of them, and ``numbers`` averaged in the first. Without one, all events count.
     ``categories`` has the values of text columns that are counted separately.
     """
@@ -36,9 +36,9 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What a table says about an entity: its one row with these ``keys``, or the latest one.
+    """A view that looks up an entity's attributes in its only or latest row.
 
-    ``columns`` has those keys in the table to learn from. ``categories`` are those ``features``
+    ``columns`` has those keys in the training table. ``categories`` are those ``features``
     that are numbered ids, which the model reads as text. Without features, it only learns whether
     an entity is listed.
     """
@@ -52,16 +52,16 @@ class Facts:
 
 
 def usual_window(times: Column, entities: int) -> int:
-    """The shortest window in which an entity has a few events, but at most a sixth of the time."""
+    """Returns the shortest window with a few events per entity, up to 1/6 of the time span."""
     usual = 5 * _span(times) * entities // max(1, len(times.times))
     fitting = fitting_windows(times)
     return min((window for window in fitting if window >= usual), default=fitting[0])
 
 
 def fitting_windows(times: Column) -> list[int]:
-    """The windows that are at most a sixth of the time that the events cover, the longest first.
+    """Returns the windows up to a sixth of the events' time span, longest first.
 
-    Those would be empty for data such as yearly figures, which get one window of three periods.
+    Sparse data such as yearly figures gets a single window of three periods instead.
     """
     windows = [window for window in _WINDOWS if window <= max(HOUR, _span(times) // 6)]
     gaps = np.diff(np.unique(times.times))

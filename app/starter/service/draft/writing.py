@@ -1,4 +1,4 @@
-"""Writes the files of a drafted project as a person would."""
+"""Generates the source files of a drafted project."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.app.starter.service.draft.source_text import literal, word
 
 
 def files(project: str, choices: Choices, question: str) -> dict[str, str]:
-    """The files of the project by their paths; ``question`` is what the model answers."""
+    """Returns the project's file contents by path. ``question`` describes the prediction."""
     name = word(choices.outcome.column.name)
     family = f"{project}.{name}"
     definitions = DefinitionsFile(choices, name)
@@ -29,7 +29,7 @@ def files(project: str, choices: Choices, question: str) -> dict[str, str]:
 
 
 def _test(choices: Choices, definitions: DefinitionsFile, name: str) -> str:
-    """A test of the first history, or of the request."""
+    """Generates a test for the first history view, or else for the request features."""
     for history in choices.histories:
         keys = {n: history.table.columns[n].values.drop_null()[0].as_py() for n in history.keys}
         fields = "".join(f"{literal(name)}: {literal(value)}, " for name, value in keys.items())
