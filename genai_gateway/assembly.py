@@ -39,7 +39,7 @@ from tondo.genai_gateway.upstreams.echo import EchoBackend
 
 @dataclass(frozen=True, slots=True)
 class GatewayParts:
-    """What a gateway needs besides its configuration: a name, keys, a ledger, recorders, …"""
+    """A gateway's runtime dependencies, such as its authenticator, ledger and recorders."""
 
     replica: str
     doorkeeper: Doorkeeper
@@ -87,11 +87,14 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
 def _prompts(
     config: GatewayConfig, store: PromptStore | None, upstreams: Mapping[bool, HttpUpstream]
 ) -> StoredPrompts | None:
-    place = config.features
-    if store is None or place is None:
+    features = config.features
+    if store is None or features is None:
         return StoredPrompts(store) if store else None
-    url, secret = checked_base_url(place.base_url, place.private), open_secret(place.secret)
-    return StoredPrompts(store, HttpFeatures(upstreams[place.private], url, secret))
+    url, secret = (
+        checked_base_url(features.base_url, features.private),
+        open_secret(features.secret),
+    )
+    return StoredPrompts(store, HttpFeatures(upstreams[features.private], url, secret))
 
 
 class _Reporting:
@@ -128,8 +131,8 @@ class _Reporting:
             self._work()
 
     def _work(self) -> None:
-        for work in self._parts.every_second:
-            work()
+        for callback in self._parts.every_second:
+            callback()
 
 
 def _backend(
@@ -174,7 +177,7 @@ def _adapter(config: ProviderConfig, base_url: str) -> Adapter:
 
 
 def _claude(base_url: str) -> AnthropicAdapter:
-    """The adapter for Anthropic's servers, or for those that have the model in the path."""
+    """Returns the Claude adapter for a base URL: Vertex AI, Bedrock or Anthropic's own API."""
     if base_url.endswith("/publishers/anthropic/models"):
         return VertexClaude()
     if base_url.endswith("/model"):

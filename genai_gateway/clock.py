@@ -1,4 +1,4 @@
-"""The clock as an argument, so that tests control the time."""
+"""An injectable clock, so that tests can control time."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class SystemClock(Clock):
         return time.time_ns() // 1_000
 
     async def wait(self, seconds: float) -> None:
-        # No less: timers can fire a millisecond early.
+        # Loop, because timers can fire a millisecond early.
         end = time.monotonic() + seconds
         while (left := end - time.monotonic()) > 0:
             await asyncio.sleep(left)

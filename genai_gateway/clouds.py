@@ -1,4 +1,4 @@
-"""Authentication at AWS, Azure and Google Cloud.
+"""Authentication with AWS, Azure and Google Cloud.
 
 Each cloud's library finds the credentials, and is imported only if a provider needs it.
 """
@@ -22,7 +22,7 @@ from tondo.genai_gateway.config import ProviderConfig
 from tondo.genai_gateway.errors import ConfigurationError, UpstreamFailed
 from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
 
-# Azure's library renews a token five minutes before its end, and gives the old one before.
+# Azure's library returns its cached token until five minutes before that token expires.
 _EARLY = 4 * MINUTE
 _LATE = 10 * SECOND
 _FOR_EVER = 2**63
@@ -36,7 +36,7 @@ _log = logging.getLogger("tondo.llm")
 def open_authentication(
     provider: ProviderConfig, secret: Secret, clock: Clock
 ) -> Authentication | None:
-    """The authentication at a cloud; None for providers with an API key in a fixed header.
+    """Returns a provider's cloud authentication, or None if it uses a plain API key header.
 
     Raises ConfigurationError, or ImportError without the cloud's library.
     """
@@ -76,7 +76,7 @@ class Tokens(Authentication):
         if self._ends_within(_EARLY) and self._renewal is None:
             self._renewal = asyncio.create_task(self._renew())
         if self._ends_within(_LATE) and self._renewal is not None:
-            # The others that wait for it need it even if this client leaves.
+            # Other requests wait for this renewal, so it must survive a client disconnect.
             failure = await asyncio.shield(self._renewal)
             if failure is not None:
                 raise failure
@@ -90,7 +90,7 @@ class Tokens(Authentication):
         return self._token.expires - self._clock.now() < time
 
     async def _renew(self) -> UpstreamFailed | None:
-        """Fetches a token. Returns the error, because often nobody waits for it."""
+        """Fetches a token. Errors are returned, not raised, as the task may not be awaited."""
         try:
             self._token = await asyncio.to_thread(self._fetch)
         except Exception as error:
@@ -101,7 +101,7 @@ class Tokens(Authentication):
 
 
 def _no_credentials(reason: Exception) -> UpstreamFailed:
-    """The error for clients. The reason is for the operator, and therefore logged."""
+    """Logs the cause for the operator and returns a generic error for the client."""
     _log.error("no credentials for a provider: %s: %s", type(reason).__name__, reason)
     return UpstreamFailed(
         "the gateway has no valid credentials for the upstream",
@@ -111,7 +111,7 @@ def _no_credentials(reason: Exception) -> UpstreamFailed:
 
 
 def _google_tokens(key: Secret) -> Callable[[], Token]:
-    """Fetches access tokens for Vertex AI, of the service account that has this key.
+    """Returns a function that fetches Vertex AI access tokens with a service account key.
 
     Without a key, Google's library looks for credentials in ``GOOGLE_APPLICATION_CREDENTIALS``, in
     gcloud's files, and on the machine's metadata server.
@@ -129,7 +129,7 @@ def _google_tokens(key: Secret) -> Callable[[], Token]:
         except (ValueError, AttributeError):
             raise ConfigurationError(
                 "the secret of a provider with auth: google is not the key of a service account",
-                "Name the JSON file that Google gave you, or leave out auth to use an API key.",
+                "Point secret to the account's JSON key file, or remove auth to use an API key.",
             ) from None
 
     def fetch() -> Token:
@@ -139,7 +139,7 @@ def _google_tokens(key: Secret) -> Callable[[], Token]:
         credentials.refresh(Request())
         headers: dict[str, str] = {}
         credentials.apply(headers)
-        # Google's library counts in UTC, but without saying so.
+        # Google's library returns a naive datetime in UTC.
         expires = credentials.expiry.replace(tzinfo=UTC).timestamp()
         return Token(headers, int(expires * SECOND))
 
@@ -147,7 +147,7 @@ def _google_tokens(key: Secret) -> Callable[[], Token]:
 
 
 def _entra_tokens(base_url: str) -> Callable[[], Token]:
-    """Fetches tokens of Microsoft Entra ID: of a client, a workload identity or a managed identity.
+    """Returns a function that fetches Entra ID tokens for a client, workload or managed identity.
 
     The variables of Azure's library decide which: ``AZURE_CLIENT_ID``, ``AZURE_TENANT_ID`` and
     ``AZURE_CLIENT_SECRET``, or ``AZURE_FEDERATED_TOKEN_FILE``.
@@ -155,18 +155,18 @@ def _entra_tokens(base_url: str) -> Callable[[], Token]:
     from azure import identity
 
     host = urlsplit(base_url).hostname or ""
-    # Azure for governments and in China have services of their own.
-    end = host.rpartition(".")[2]
-    scope = f"https://cognitiveservices.azure.{end if end in ('us', 'cn') else 'com'}/.default"
+    # Azure Government and Azure China use separate domains.
+    tld = host.rpartition(".")[2]
+    scope = f"https://cognitiveservices.azure.{tld if tld in ('us', 'cn') else 'com'}/.default"
     if host.endswith(_FOUNDRY):
         scope = "https://ai.azure.com/.default"
-    # The operator has chosen the authority: there is no need to ask Microsoft whether it is one.
-    trusting: dict[str, Any] = {"disable_instance_discovery": True}
+    # The operator configured the authority, so skip validating it with Microsoft.
+    options: dict[str, Any] = {"disable_instance_discovery": True}
     credential: Any
     if os.environ.get("AZURE_FEDERATED_TOKEN_FILE"):
-        credential = identity.WorkloadIdentityCredential(**trusting)
+        credential = identity.WorkloadIdentityCredential(**options)
     elif os.environ.get("AZURE_TENANT_ID"):
-        credential = identity.EnvironmentCredential(**trusting)
+        credential = identity.EnvironmentCredential(**options)
     else:
         credential = identity.ManagedIdentityCredential(client_id=os.environ.get("AZURE_CLIENT_ID"))
 
@@ -196,7 +196,7 @@ class _Signatures(Authentication):
         from botocore.awsrequest import AWSRequest
 
         try:
-            # In a thread, because credentials of a role expire, and this then asks for new ones.
+            # Use a thread, because refreshing expired role credentials blocks.
             keys = await asyncio.to_thread(self._keys)
         except Exception as error:
             raise _no_credentials(error) from None
@@ -219,10 +219,10 @@ class _Signatures(Authentication):
 
 
 def _bedrock_place(host: str) -> tuple[str, str]:
-    """The service that signatures are for, and its region."""
-    place = _BEDROCK.search(host)
-    if place:
-        service, region = place.groups()
+    """Returns the SigV4 service name and region for a Bedrock host."""
+    match = _BEDROCK.search(host)
+    if match:
+        service, region = match.groups()
         return "bedrock" if service.startswith("bedrock-runtime") else service, region
     region = os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION") or ""
     if region:

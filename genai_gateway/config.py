@@ -30,7 +30,7 @@ _LACKS = frozenset({"audios", "choices", "documents", "images", "schema", "tools
 class ProviderConfig:
     """One provider: its schema, its address and a reference to its secret.
 
-    ``auth`` names the cloud whose way of authentication it has, if any.
+    ``auth`` names the cloud whose authentication scheme it uses, if any.
     """
 
     name: str
@@ -102,7 +102,7 @@ def _read(fields: Fields) -> GatewayConfig:
 
 def _folder(fields: Fields, name: str) -> str:
     folder = fields.text(name, "")
-    # Replicas run in folders of their own.
+    # Each replica has its own working directory.
     if folder and not Path(folder).expanduser().is_absolute():
         raise fields.wrong(name, "an absolute path", folder)
     return folder
@@ -130,7 +130,7 @@ def _provider(name: str, fields: Fields) -> ProviderConfig:
     if config.auth and config.auth not in _CLOUDS:
         raise fields.wrong("auth", ", ".join(_CLOUDS), config.auth)
     if config.api_version and config.schema != "openai":
-        raise fields.wrong("api_version", "left out unless the schema is openai", config.schema)
+        raise fields.wrong("api_version", "omitted unless the schema is openai", config.schema)
     _done(fields)
     return config
 
@@ -147,19 +147,19 @@ def _features(fields: Fields) -> FeaturesConfig | None:
 
 def _route(name: str, fields: Fields) -> Route:
     targets = tuple(map(_target, fields.each("targets")))
-    times, tries = fields.inner("timeouts", {}), fields.inner("retries", {})
+    timeouts, retries = fields.inner("timeouts", {}), fields.inner("retries", {})
     route = Route(
         name=name,
         targets=targets,
         timeouts=Timeouts(
-            times.number("first_token_s", 0.001) or _TIMEOUTS.first_token_s,
-            times.number("between_tokens_s", 0.001) or _TIMEOUTS.between_tokens_s,
-            times.number("total_s", 0.001) or _TIMEOUTS.total_s,
+            timeouts.number("first_token_s", 0.001) or _TIMEOUTS.first_token_s,
+            timeouts.number("between_tokens_s", 0.001) or _TIMEOUTS.between_tokens_s,
+            timeouts.number("total_s", 0.001) or _TIMEOUTS.total_s,
         ),
         retries=Retries(
-            tries.integer("rounds", least=1) or 3,
-            _seconds(tries, "backoff_s", _RETRIES.backoff_s),
-            _seconds(tries, "longest_wait_s", _RETRIES.longest_wait_s),
+            retries.integer("rounds", least=1) or 3,
+            _seconds(retries, "backoff_s", _RETRIES.backoff_s),
+            _seconds(retries, "longest_wait_s", _RETRIES.longest_wait_s),
         ),
         hedge_after_s=fields.number("hedge_after_s") or 0.0,
         policy=fields.text("policy", ""),
@@ -172,8 +172,8 @@ def _route(name: str, fields: Fields) -> Route:
         raise fields.wrong("targets", "at least one target", [])
     if route.cache_by not in ("words", "wording"):
         raise fields.wrong("cache_by", "words or wording", route.cache_by)
-    for each in (fields, times, tries):
-        _done(each)
+    for section in (fields, timeouts, retries):
+        _done(section)
     return route
 
 
@@ -216,8 +216,8 @@ def _project(fields: Fields) -> ProjectLimits:
 
 def _done(fields: Fields) -> None:
     for name in fields.rest():
-        place = fields.place(name)
-        raise ConfigurationError(f"{place} is not a setting", "Remove it, or correct its name.")
+        path = fields.place(name)
+        raise ConfigurationError(f"{path} is not a setting", "Remove it, or correct its name.")
 
 
 def _check(config: GatewayConfig) -> None:
@@ -231,14 +231,14 @@ def _check(config: GatewayConfig) -> None:
     models = {f"{t.provider}/{t.model}" for route in config.routes.values() for t in route.targets}
     for name in config.prices:
         if name not in providers and not any(fnmatchcase(name, model) for model in models):
-            known = ", ".join(sorted(providers | models))
-            _log.warning("prices.%s is not used: it names none of %s", name, known)
+            valid_names = ", ".join(sorted(providers | models))
+            _log.warning("prices.%s is not used: it names none of %s", name, valid_names)
 
 
 def _undefined(
-    route: Route, kind: str, name: str, place: str, defined: Iterable[str]
+    route: Route, kind: str, name: str, section: str, defined: Iterable[str]
 ) -> ConfigurationError:
     return ConfigurationError(
         f"models.{route.name} uses an undefined {kind}: {name}",
-        f"Add it under {place}. Defined: {', '.join(sorted(defined)) or 'none'}.",
+        f"Add it under {section}. Defined: {', '.join(sorted(defined)) or 'none'}.",
     )

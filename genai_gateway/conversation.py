@@ -1,8 +1,8 @@
-"""The internal representation of requests and answers, independent of any provider's schema.
+"""The provider-independent representation of requests and responses.
 
-Surfaces read requests into it and write answers from it; providers do the opposite. ``extra``
-holds fields that exist only in the request's own ``schema``: providers with that schema pass them
-on unchanged, others refuse them by name.
+Surfaces parse requests into it and serialize responses from it; providers do the opposite.
+``extra`` holds fields specific to the request's ``schema``. Providers with that schema forward them
+unchanged; others reject them.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class Opaque:
-    """A part that exists only in ``schema``, unchanged."""
+    """A part specific to ``schema``, passed through unchanged."""
 
     schema: str
     data: Json
@@ -184,7 +184,7 @@ class ChatRequest:
 
 
 def parts_of(parts: tuple[Part, ...]) -> Iterator[Part]:
-    """The parts, each tool result followed by the parts inside it."""
+    """Yields all parts, including those nested in tool results."""
     for part in parts:
         yield part
         if isinstance(part, ToolResult):
@@ -193,7 +193,7 @@ def parts_of(parts: tuple[Part, ...]) -> Iterator[Part]:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Tokens of a turn, and the provider's own searches for it.
+    """The token counts and provider-side searches for one turn.
 
     ``input`` and ``output`` include all other tokens. ``cache_written_long`` is the part of
     ``cache_written`` that is kept for an hour, ``audio_cached`` the part of ``cached`` that is
@@ -223,9 +223,9 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One of the alternative answers that the request asked for.
+    """One of the alternative completions in a response.
 
-    ``reason`` is the provider's word for a stop that is ``other``.
+    ``reason`` holds the provider's own stop reason when ``stop`` is ``other``.
     """
 
     parts: tuple[Part, ...]
@@ -236,10 +236,10 @@ class Choice:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A model's complete answer; ``model`` is the name that the provider reported.
+    """A model's complete response. ``model`` is the name that the provider reported.
 
-    ``document`` is the answer as the provider wrote it, in its ``schema``: clients of the same
-    schema get it with whatever the gateway does not know.
+    ``document`` is the provider's raw response in ``schema``. Clients that use the same schema
+    receive it, including fields unknown to the gateway.
     """
 
     id: str
@@ -253,7 +253,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class EmbeddingRequest:
-    """Texts to embed; an input may also be a list of token numbers."""
+    """A request for embeddings. Each input is a string or a list of token IDs."""
 
     model: str
     inputs: tuple[str | list[int], ...]
@@ -267,7 +267,7 @@ class EmbeddingRequest:
 class RerankRequest(EmbeddingRequest):
     """Documents to rank by a query, which is the first of the inputs.
 
-    The answer has the ``top`` of them, and their texts if it ``returns_documents``.
+    The response lists the ``top`` best matches, with their text if ``returns_documents`` is set.
     """
 
     top: int | None = None
@@ -276,7 +276,7 @@ class RerankRequest(EmbeddingRequest):
 
 @dataclass(frozen=True, slots=True)
 class RerankAnswer:
-    """How relevant each document is, in the order of the request."""
+    """The relevance score of each document, in request order."""
 
     model: str
     scores: tuple[float, ...]

@@ -28,7 +28,7 @@ _DIGESTS = {
     VOCABULARY: "07eced375cec144d27c900241f3e339478dec958f92fddbc551f295c992038a3",
 }
 DOWNLOAD = f"hf download {_REPOSITORY} {' '.join(_DIGESTS)} --revision {_REVISION} --local-dir"
-"""The command that downloads the model to a folder, without its last word."""
+"""The command that downloads the model. Append the destination folder."""
 _HINT = (
     f"Run `{DOWNLOAD} FOLDER` where Hugging Face can be reached, and set `minilm_folder: FOLDER`"
     " in gateway.yaml."
@@ -41,10 +41,10 @@ Array = np.ndarray[Any, np.dtype[np.float32]]
 
 
 def read_file(name: str, folder: str) -> bytes:
-    """A file of the model, from Hugging Face if ``folder`` is empty.
+    """Reads a model file from ``folder``, or from Hugging Face if ``folder`` is empty.
 
-    What was downloaded stays in the cache of Hugging Face's client. Raises ConfigurationError if
-    the file cannot be had, or has other content than the one that Tondo was tested with.
+    Downloads are cached by the Hugging Face client. Raises ConfigurationError if the file is
+    unavailable or its checksum does not match.
     """
     path = Path(folder).expanduser() / name if folder else _downloaded(name)
     try:
@@ -52,7 +52,7 @@ def read_file(name: str, folder: str) -> bytes:
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be read: {error.strerror}", _HINT) from None
     if sha256(data).hexdigest() != _DIGESTS[name]:
-        raise ConfigurationError(f"{path} is damaged, or not of {_REPOSITORY}", _HINT)
+        raise ConfigurationError(f"{path} is damaged or is not from {_REPOSITORY}", _HINT)
     return data
 
 
@@ -61,7 +61,7 @@ def _downloaded(name: str) -> Path:
 
     try:
         return Path(hf_hub_download(_REPOSITORY, name, revision=_REVISION))
-    except Exception as error:  # of several libraries, below the client
+    except Exception as error:  # the client lets errors from several libraries through
         reason = str(error).partition("\n")[0] or type(error).__name__
         raise ConfigurationError(f"{NAME} cannot be downloaded: {reason}", _HINT) from error
 
@@ -78,26 +78,26 @@ class MiniLm:
         self._tokenizer = BertWordPieceTokenizer({word: n for n, word in enumerate(words)})
         self._begin, self._end = words.index("[CLS]"), words.index("[SEP]")
         options = onnxruntime.SessionOptions()
-        # More threads would wait for each other in a loop, and take the event loop's core.
+        # More threads would busy-wait and take the event loop's core.
         options.intra_op_num_threads = 1
         self._session = onnxruntime.InferenceSession(
             read_file(MODEL, folder), options, providers=["CPUExecutionProvider"]
         )
 
     def tokens(self, text: str) -> list[int]:
-        """The token numbers of a text, between those for its begin and its end."""
+        """Returns the token IDs for ``text``, including the start and end markers."""
         tokens: list[int] = self._tokenizer.encode(text).ids
         return tokens
 
     def is_own(self, tokens: Sequence[int]) -> bool:
-        """Whether token numbers are of this model's vocabulary, which marks the ends of a text."""
+        """Checks that token IDs are in the vocabulary and have the start and end markers."""
         ends = len(tokens) > 1 and (tokens[0], tokens[-1]) == (self._begin, self._end)
         return ends and all(0 <= token < self.vocabulary for token in tokens)
 
     def embed(self, tokens: Sequence[int]) -> Array:
         """The embedding of a text: 384 float32 numbers, a vector of length 1.
 
-        That of a long text is the mean of its parts, weighted by their lengths.
+        Long input is split into chunks, whose embeddings are averaged, weighted by length.
         """
         if len(tokens) <= _LONGEST:
             return self._embed(tokens)
@@ -149,7 +149,7 @@ class MiniLmBackend(Backend):
 
 
 def open_minilm(folder: str = "") -> MiniLm:
-    """The model, which is loaded once in each process. Raises ConfigurationError."""
+    """Returns the model, loading it once per process. Raises ConfigurationError."""
     with _one_at_a_time:
         return _open(folder)
 
@@ -163,5 +163,5 @@ def _tokens(text: str | list[int], model: MiniLm) -> list[int]:
     tokens = model.tokens(text) if isinstance(text, str) else text
     if len(tokens) > _MOST_TOKENS:
         what = f"an input has {len(tokens):,} tokens; {NAME} reads at most {_MOST_TOKENS:,}"
-        raise CannotTranslate(what, "Split it.", "input")
+        raise CannotTranslate(what, "Split it into shorter inputs.", "input")
     return tokens

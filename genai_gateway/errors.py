@@ -43,7 +43,7 @@ class CannotTranslate(BadRequest):
 
 
 class Blocked(GatewayError):
-    """A guardrail refused the request or the answer."""
+    """A guardrail blocked the request or the response."""
 
     status = 400
 
@@ -101,9 +101,9 @@ class ConfigurationError(GatewayError):
 
 @dataclass(frozen=True, slots=True)
 class UpstreamDetails:
-    """The ``error`` that a provider sent, in its ``schema``, and its headers about rate limits.
+    """A provider's raw ``error`` in its ``schema``, and its rate limit headers.
 
-    ``usage`` is what it reported for an answer that could not be read.
+    ``usage`` is the usage reported for a response that could not be parsed.
     """
 
     schema: str = ""
@@ -113,7 +113,7 @@ class UpstreamDetails:
 
 
 class UpstreamFailed(GatewayError):
-    """A model server failed or sent an invalid answer.
+    """A model server failed or sent an invalid response.
 
     ``retryable`` says whether a retry may help; ``retry_after_s`` is the delay that the server
     asked for, 0 if none. ``details`` is what the server itself says.
@@ -140,12 +140,12 @@ class UpstreamFailed(GatewayError):
 
 
 class UnreadableAnswer(UpstreamFailed):
-    """A model server has answered, and will bill for it, but nobody can read its answer."""
+    """A model server sent a response that cannot be parsed but will still be billed."""
 
     retry_helps = False
 
 
 class UpstreamTimedOut(UpstreamFailed):
-    """A model server took too long for the first token, the next token or the whole answer."""
+    """A model server timed out on the first token, the next token or the whole response."""
 
     status = 504

@@ -1,4 +1,4 @@
-"""Streamed answers as events, and their conversion to and from complete answers.
+"""Stream events, and their conversion to and from complete responses.
 
 A *channel* is one run of text within a choice: its text, its reasoning, its refusal, or the
 arguments of one tool call. A provider's reader raises ``UpstreamFailed`` if a stream violates its
@@ -28,7 +28,7 @@ from tondo.genai_gateway.conversation import (
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """The answer begins."""
+    """The first event of a response."""
 
     id: str
     model: str
@@ -38,7 +38,7 @@ class Started:
 
 @dataclass(slots=True)
 class TextDelta:
-    """More text of a choice.
+    """A chunk of a choice's text.
 
     Never changed, but not frozen: there is one per token, and a frozen instance takes three times
     as long to create.
@@ -50,7 +50,7 @@ class TextDelta:
 
 @dataclass(frozen=True, slots=True)
 class ReasoningDelta:
-    """More of the model's reasoning, or its signature, which ends a block of reasoning."""
+    """A chunk of the model's reasoning, or the signature that ends a reasoning block."""
 
     text: str
     choice: int = 0
@@ -59,7 +59,7 @@ class ReasoningDelta:
 
 @dataclass(frozen=True, slots=True)
 class RefusalDelta:
-    """More of the model's own refusal."""
+    """A chunk of the model's refusal message."""
 
     text: str
     choice: int = 0
@@ -78,7 +78,7 @@ class ToolStarted:
 
 @dataclass(frozen=True, slots=True)
 class ToolDelta:
-    """More of the arguments of a tool call."""
+    """A chunk of a tool call's arguments."""
 
     index: int
     arguments: str
@@ -96,7 +96,7 @@ class Unknown:
 
 @dataclass(frozen=True, slots=True)
 class Cited:
-    """Pages that the text of a choice cites, counted from its first character."""
+    """A choice's citations, with offsets from the start of its text."""
 
     pages: tuple[Page, ...]
     choice: int = 0
@@ -104,10 +104,10 @@ class Cited:
 
 @dataclass(slots=True)
 class Native:
-    """An event as its provider sent it, for clients of the same schema.
+    """A raw provider event, for clients that use the same schema.
 
-    It follows the events that the gateway reads in it. Clients get either the native events of an
-    answer or the others, never both.
+    It follows the events parsed from it. A client receives either the native events or the parsed
+    events, never both.
     """
 
     name: bytes
@@ -116,7 +116,7 @@ class Native:
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """A choice is complete. ``reason`` is the provider's word for a stop that is ``other``."""
+    """The end of a choice. ``reason`` is the provider's stop reason if ``stop`` is ``other``."""
 
     stop: StopReason
     choice: int = 0
@@ -146,8 +146,7 @@ Event = (
 )
 
 Stream = AsyncIterator[list[Event]]
-"""A streamed answer: lists of events in order, each list as it arrived. An empty one is a sign of
-life."""
+"""A streamed response: batches of events in arrival order. An empty batch is a keep-alive."""
 
 CONTENT = (TextDelta, ReasoningDelta, RefusalDelta, ToolStarted, ToolDelta, Unknown)
 
@@ -178,7 +177,7 @@ class _Choice:
 
 
 class Fold:
-    """Combines the events of a stream into the answer that a request without ``stream`` gets."""
+    """Accumulates stream events into the equivalent non-streaming response."""
 
     def __init__(self) -> None:
         self._started = Started("", "", 0)
@@ -232,7 +231,7 @@ class Fold:
 
 
 def fold(events: Iterable[Event]) -> Answer:
-    """The answer that the events of a stream add up to."""
+    """Combines stream events into a complete response."""
     folded = Fold()
     for event in events:
         folded.add(event)
@@ -240,7 +239,7 @@ def fold(events: Iterable[Event]) -> Answer:
 
 
 def unfold(answer: Answer) -> Iterator[Event]:
-    """The events of a complete answer, for caches and for providers that cannot stream."""
+    """Yields a complete response as events, for caches and providers that cannot stream."""
     yield Started(answer.id, answer.model, answer.created_s)
     for number, choice in enumerate(answer.choices):
         tools = 0

@@ -17,13 +17,12 @@ Complete = Callable[[], Awaitable[ChatRequest]]
 
 @dataclass(slots=True)
 class Exchange:
-    """A request and what the layers record about it; times are UTC microseconds.
+    """A request and the state that the layers record for it. Times are UTC microseconds.
 
-    If the request calls a stored prompt with features, ``complete`` fetches them and returns the
-    whole request; until then ``request`` lacks them. ``unpaid`` are the targets that gave no answer
-    but may bill for the request, each with the usage that it reported. ``limits`` are the
-    provider's headers about its rate limits. ``estimated`` is true if the provider reported no
-    usage, ``is_priced`` if the cost is complete and known.
+    For a stored prompt with features, ``complete`` fetches the features and returns the full
+    request. ``unpaid`` lists targets that failed but may still bill, each with its reported usage.
+    ``limits`` holds the provider's rate limit headers. ``estimated`` is true if the usage is an
+    estimate, and ``is_priced`` is true if the full cost is known.
     """
 
     id: str

@@ -35,9 +35,9 @@ _CREATED_S = 1_700_000_000
 
 @dataclass(slots=True)
 class RequestOrigin:
-    """Where an exchange comes from: its caller, the id of its request, its endpoint and headers.
+    """A request's caller, ID, endpoint and headers.
 
-    ``is_recorded`` becomes true with the exchange, whose end is then recorded, whatever it is.
+    ``is_recorded`` is set once the exchange is opened. From then on, any outcome is recorded.
     """
 
     caller: Caller
@@ -48,7 +48,7 @@ class RequestOrigin:
 
 
 class Gateway:
-    """Opens exchanges. ``handler``, the whole stack, answers them; ``dispatch`` is its end."""
+    """Opens exchanges for ``handler``, the layer stack that ends in ``dispatch``."""
 
     def __init__(
         self,
@@ -93,62 +93,62 @@ class Gateway:
         return self._prompts.read(surface, data, caller)
 
     async def embed(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
-        """The response to a request for embeddings, and how it was handled."""
+        """Handles an embedding request. Returns the response body and the exchange."""
         request = read_embedding(data)
         # Embeddings have no conversation; this request only holds what is recorded.
         exchange = self.open(origin, ChatRequest(OPENAI_EMBEDDINGS, request.model, ()))
 
         async def embeddings() -> EmbeddingAnswer:
-            hidden = await self._guarded.embedding(exchange, request)
-            return await self._dispatch.embed(exchange, hidden)
+            redacted = await self._guarded.embedding(exchange, request)
+            return await self._dispatch.embed(exchange, redacted)
 
         with self.handler.watching(exchange):
             answer = await self._metered.embed(exchange, request, embeddings)
         return embedding_data(answer, request), exchange
 
     async def rerank(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
-        """The response to a request that ranks documents, and how it was handled."""
+        """Handles a rerank request. Returns the response body and the exchange."""
         request = read_rerank(data)
         exchange = self.open(origin, ChatRequest(RERANK, request.model, ()))
 
         async def ranking() -> RerankAnswer:
-            hidden = await self._guarded.embedding(exchange, request)
-            return await self._dispatch.rerank(exchange, hidden)
+            redacted = await self._guarded.embedding(exchange, request)
+            return await self._dispatch.rerank(exchange, redacted)
 
         with self.handler.watching(exchange):
             answer = await self._metered.embed(exchange, request, ranking)
         return rerank_data(answer, request, exchange.id), exchange
 
     async def count(self, origin: RequestOrigin, data: Json) -> Json:
-        """The number of tokens of a request, an estimate if its provider does not count them."""
+        """Counts a request's input tokens, or estimates them if the provider cannot count."""
         request = MessagesSurface().read(data, count=True)
         exchange = self.open(origin, request)
         with self.handler.watching(exchange):
             await self._metered.count_request(origin.id, origin.caller)
-            hidden = await self._guarded.hidden(exchange)
-            return {"input_tokens": await self._dispatch.count(exchange.route, hidden)}
+            redacted = await self._guarded.hidden(exchange)
+            return {"input_tokens": await self._dispatch.count(exchange.route, redacted)}
 
     def models(self, caller: Caller, endpoint: Endpoint, headers: Mapping[str, str]) -> Json:
         """The models that a key may use, or one of them. Raises NotFound, Forbidden."""
         anthropic = "anthropic-version" in headers
-        show = _anthropic_model if anthropic else _openai_model
+        describe = _anthropic_model if anthropic else _openai_model
         if endpoint.model:
             name = self._route(caller, endpoint.model).name
             if not caller.may_use(name):
                 raise _not_for(caller, name)
-            return show(name)
-        shown = [show(name) for name in sorted(self._routes) if caller.may_use(name)]
+            return describe(name)
+        models = [describe(name) for name in sorted(self._routes) if caller.may_use(name)]
         if not anthropic:
-            return {"object": "list", "data": shown}
-        ends = {"first_id": shown[0]["id"], "last_id": shown[-1]["id"]} if shown else {}
-        return {"data": shown, "has_more": False, "first_id": None, "last_id": None, **ends}
+            return {"object": "list", "data": models}
+        cursors = {"first_id": models[0]["id"], "last_id": models[-1]["id"]} if models else {}
+        return {"data": models, "has_more": False, "first_id": None, "last_id": None, **cursors}
 
     def _route(self, caller: Caller, model: str) -> Route:
         route = self._routes.get(model)
         if route is None:
             names = sorted(name for name in self._routes if caller.may_use(name))
             raise NotFound(
-                f"there is no model {model[:100]!r}",
+                f"model {model[:100]!r} not found",
                 f"Choose another one. Available: {', '.join(names) or 'none'}.",
             )
         return route

@@ -70,7 +70,7 @@ class Request:
 class GatewayApp:
     """Routes and authenticates requests, limits their size, and writes responses.
 
-    ``begin`` starts background tasks, unless they run; ``close`` stops them and closes connections.
+    ``begin`` starts background tasks if needed; ``close`` stops them and closes connections.
     """
 
     def __init__(
@@ -103,14 +103,14 @@ class GatewayApp:
         try:
             await self._answer(request)
         except Exception as error:
-            shown = _public_error(error, request)
+            failure = _public_error(error, request)
             if isinstance(error, ExpiredKey):  # recorded like any invalid key, but with its owner
-                request.caller, shown = error.caller, Unauthorized(error.what, error.hint)
+                request.caller, failure = error.caller, Unauthorized(error.what, error.hint)
             if not request.is_recorded:
                 surface = request.endpoint.name if request.endpoint else ""
-                recorded = self._gateway.handler
-                recorded.turned_away(request.id, surface, request.caller, shown)
-            await self._refuse(request, shown)
+                handler = self._gateway.handler
+                handler.turned_away(request.id, surface, request.caller, failure)
+            await self._refuse(request, failure)
         finally:
             self._held -= request.held
 
@@ -146,7 +146,7 @@ class GatewayApp:
             client.forget()
 
     async def _plain(self, request: Request, origin: RequestOrigin, data: Json) -> None:
-        """Answers requests for embeddings, scores and token counts, which are never streamed."""
+        """Handles embedding, rerank and token count requests, which are never streamed."""
         if origin.endpoint.kind != "count":
             rank = origin.endpoint.kind == "rerank"
             compute = self._gateway.rerank if rank else self._gateway.embed
@@ -157,13 +157,13 @@ class GatewayApp:
             await _whole(request, 200, orjson.dumps(body), [])
 
     async def _chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
-        surface, called = origin.endpoint.surface, None
+        surface, prompt_call = origin.endpoint.surface, None
         if type(data.get("prompt")) is dict:
-            called = self._gateway.called(surface, data, origin.caller)
-        received = called.request if called else surface.read(data)
+            prompt_call = self._gateway.called(surface, data, origin.caller)
+        received = prompt_call.request if prompt_call else surface.read(data)
         exchange = self._gateway.open(origin, received)
-        if called:
-            exchange.prompt, exchange.complete = called.prompt, called.complete
+        if prompt_call:
+            exchange.prompt, exchange.complete = prompt_call.prompt, prompt_call.complete
         reply = await self._gateway.handler(exchange)
         # Answers may repeat fields of the request: as the client sent them, not as guardrails
         # changed them.
@@ -213,7 +213,7 @@ class GatewayApp:
         await _whole(request, status_of(error), body, error_headers(error))
 
     async def _body(self, request: Request) -> bytes:
-        """The body, if there is room for it beside those of all other requests."""
+        """Reads the request body, enforcing the per-request and total size limits."""
         parts: list[bytes] = []
         size, message = 0, await request.receive()
         while True:
@@ -263,19 +263,19 @@ def _public_error(error: Exception, request: Request) -> GatewayError:
 
 def _about(exchange: Exchange) -> Headers:
     """Response headers that describe how the exchange was handled."""
-    about: list[tuple[bytes, str]] = []
+    values: list[tuple[bytes, str]] = []
     if exchange.served is not None:
-        about.append((b"x-tondo-model", exchange.served.name))
-        about.append((b"x-tondo-attempts", str(exchange.attempts)))
+        values.append((b"x-tondo-model", exchange.served.name))
+        values.append((b"x-tondo-attempts", str(exchange.attempts)))
     if exchange.ignored:
-        about.append((b"x-tondo-ignored", ", ".join(exchange.ignored)))
+        values.append((b"x-tondo-ignored", ", ".join(exchange.ignored)))
     if exchange.is_priced:
-        about.append((b"x-tondo-cost-usd", f"{exchange.cost_nano_usd / USD:.9f}"))
+        values.append((b"x-tondo-cost-usd", f"{exchange.cost_nano_usd / USD:.9f}"))
     if exchange.cache:
-        about.append((b"x-tondo-cache", exchange.cache))
+        values.append((b"x-tondo-cache", exchange.cache))
     if exchange.prompt:
-        about.append((b"x-tondo-prompt", exchange.prompt))
-    headers = [(name, value.encode("latin-1", "replace")) for name, value in about]
+        values.append((b"x-tondo-prompt", exchange.prompt))
+    headers = [(name, value.encode("latin-1", "replace")) for name, value in values]
     return headers + limit_headers(exchange.limits) if exchange.limits else headers
 
 
@@ -287,8 +287,8 @@ async def _whole(request: Request, status: int, body: bytes, headers: Headers) -
 
 async def _start(request: Request, status: int, headers: Headers) -> None:
     id_ = request.id.encode("latin-1", "replace")
-    named = [(b"x-request-id", id_), (b"request-id", id_), *headers]
-    await request.send({"type": "http.response.start", "status": status, "headers": named})
+    all_headers = [(b"x-request-id", id_), (b"request-id", id_), *headers]
+    await request.send({"type": "http.response.start", "status": status, "headers": all_headers})
 
 
 class _Client:

@@ -44,7 +44,7 @@ class Caller:
     """The owner of a key.
 
     ``models`` are patterns of model names; ``expires_at`` is in microseconds (UTC), 0 for never.
-    Who ``is_everywhere`` may use what belongs to other projects, too.
+    ``is_everywhere`` grants access to the resources of all projects.
     """
 
     key: str
@@ -115,7 +115,7 @@ class FileKeys:
             stamp = (stat.st_mtime_ns, stat.st_size)
             if stamp != self._stamps.get(path):
                 entries = orjson.loads(path.read_bytes())
-                # A key for some models of the prediction service is for nothing here.
+                # Keys restricted to specific prediction models have no gateway access.
                 self._read[path] = dict(caller_of(e) for e in entries if not e.get("only"))
                 self._stamps[path] = stamp
         except FileNotFoundError:
@@ -126,7 +126,7 @@ class FileKeys:
 
 
 def caller_of(entry: dict[str, Any]) -> tuple[str, Caller]:
-    """The digest and the owner of one entry in a file of keys."""
+    """Parses a key file entry into its digest and caller."""
     limits = {name: entry[name] for name in Limits.__slots__ if name in entry}
     caller = Caller(
         key=entry["name"],
@@ -136,7 +136,7 @@ def caller_of(entry: dict[str, Any]) -> tuple[str, Caller]:
         models=tuple(entry.get("models", ("*",))),
         expires_at=entry.get("expires_at") or 0,
         limits=Limits(**limits),
-        is_everywhere="project" not in entry,  # the platform's own keys are for everything
+        is_everywhere="project" not in entry,  # platform keys cover all projects
     )
     unknown = caller.scopes - SCOPES
     if unknown:
@@ -158,24 +158,24 @@ class Doorkeeper:
         self._anonymous = anonymous
 
     def admit(self, authorization: str, api_key: str, host: str = "") -> Caller:
-        """The caller. Raises Unauthorized if the key is missing, unknown or expired.
+        """Authenticates a request and returns its caller.
 
-        Without access control, it raises Forbidden for a ``host`` other than this machine: a page
-        elsewhere could let a name of its own point here.
+        Raises Unauthorized if the key is missing, unknown or expired. With access control off,
+        raises Forbidden for a non-local ``host``, to prevent DNS rebinding.
         """
         if self._anonymous is not None and host and _THIS_MACHINE.fullmatch(host) is None:
-            what = f"access control is off, and the request is for {host}"
-            raise Forbidden(what, "Use localhost or 127.0.0.1, or set http.auth to on.")
-        text = _bearer(authorization) or api_key
-        caller = self._store.find(digest(text)) if text else None
+            message = f"access control is off, and the request is for {host}"
+            raise Forbidden(message, "Use localhost or 127.0.0.1, or set http.auth to on.")
+        key = _bearer(authorization) or api_key
+        caller = self._store.find(digest(key)) if key else None
         if caller is None:
             if self._anonymous is not None:
                 return self._anonymous
-            what = "the API key is unknown" if text else "the request has no API key"
-            raise Unauthorized(what, _HINT)
+            message = "the API key is unknown" if key else "the request has no API key"
+            raise Unauthorized(message, _HINT)
         if caller.expires_at and caller.expires_at <= self._clock.now():
             error = ExpiredKey(
-                f"the key {caller.key} has expired", "Ask the operator for a new one."
+                f"the key {caller.key} has expired", "Ask the operator for a new key."
             )
             error.caller = caller
             raise error

@@ -35,7 +35,7 @@ BuildGateway = Callable[[str], GatewayApp]
 _ALLOCATIONS = 50_000
 """The number of new objects after which the garbage collector runs."""
 _REFUSES_AFTER_S = 3.0
-"""A replica that ends takes requests for another 2 s, until every HAProxy knows of it."""
+"""A stopping replica accepts requests for another 2 s, until every HAProxy is updated."""
 _POLL_S = 0.1
 _MOST_IN_FLIGHT = 1024
 
@@ -74,10 +74,10 @@ def start_ledger(
     placed: Mapping[str, Any] | None = None,
     prepare: Callable[[], object] | None = None,
 ) -> Any:
-    """The ledger's actor, which is started on this node, where its file is, if it does not run.
+    """Returns the ledger actor, starting it if needed.
 
-    ``placed`` are Ray's options for another place. ``prepare`` is called there before the file is
-    opened.
+    By default the actor runs on this node, next to its file. ``placed`` holds Ray options that
+    override the placement. ``prepare`` runs in the actor before the file is opened.
     """
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(LedgerActor).options(
@@ -94,7 +94,7 @@ def start_ledger(
 
 
 def find_ledger(namespace: str) -> Any:
-    """The ledger's actor. Raises ValueError if it does not run."""
+    """Returns the ledger actor. Raises ValueError if it is not running."""
     return ray.get_actor(LEDGER, namespace=namespace)
 
 
@@ -123,7 +123,7 @@ class GatewayReplica:
         return self._app
 
     async def check_health(self) -> None:
-        """Healthy as long as the process answers."""
+        """Passes as long as the process is responding."""
 
 
 def deploy(
@@ -135,7 +135,7 @@ def deploy(
 ) -> None:
     """Deploys or updates the gateway, and waits until only new replicas get requests.
 
-    Old replicas end when their last answer is complete. ``build`` creates a gateway in the
+    Old replicas exit after finishing their responses. ``build`` creates a gateway in the
     replica's process, given the replica's name, and must be importable there. ``placed`` are Ray's
     options for the replicas. Raises RuntimeError if they do not start within ``timeout_s``.
     """
@@ -179,19 +179,19 @@ def _await_takeover(old: set[str], replicas: int, timeout_s: float) -> None:
 
 
 def undeploy(wait_s: float = 5.0) -> None:
-    """Removes the gateway. Answers that take longer than ``wait_s`` break off."""
+    """Removes the gateway, aborting responses still in progress after ``wait_s`` seconds."""
     replicas = _replicas(application())
     delete_application(APP)
-    end = time.monotonic() + wait_s
+    deadline = time.monotonic() + wait_s
     while application()["status"] != "NOT_STARTED":
-        for replica in replicas if time.monotonic() > end else ():
+        for replica in replicas if time.monotonic() > deadline else ():
             with suppress(ValueError):
                 ray.kill(ray.get_actor(replica["actor_name"], namespace="serve"))
         time.sleep(_POLL_S)
 
 
 def application() -> Mapping[str, Any]:
-    """What Serve knows of the gateway and its replicas, also those that only end their streams."""
+    """Returns Serve's status for the gateway and its replicas, including draining replicas."""
     absent = {"status": "NOT_STARTED", "deployments": {}}
     details: dict[str, Any] = serve_applications().get(APP, absent)
     return details

@@ -41,7 +41,7 @@ _NAMES: tuple[tuple[type[GatewayError], str, str | None, str], ...] = (
 )
 
 
-# The same by the status of a provider whose error concerns the client.
+# Error types and codes for the upstream statuses that are passed on to the client.
 _OF_STATUS: dict[int, tuple[str, str | None, str]] = {
     400: ("invalid_request_error", "upstream_refused", "invalid_request_error"),
     404: ("invalid_request_error", "model_not_found", "not_found_error"),
@@ -55,7 +55,7 @@ _OF_STATUS: dict[int, tuple[str, str | None, str]] = {
 
 
 def openai_problem(error: GatewayError, request_id: str) -> Json:
-    """An error body of the OpenAI schema, with what a provider of this schema said."""
+    """Builds an OpenAI error body, including details from an OpenAI-compatible upstream."""
     type_, code = _named(error)[:2]
     field = error.field if isinstance(error, BadRequest) else ""
     upstream = _upstream_error(error)
@@ -76,19 +76,19 @@ def openai_problem(error: GatewayError, request_id: str) -> Json:
 
 
 def anthropic_problem(error: GatewayError, request_id: str) -> Json:
-    """An error body of the Anthropic schema, with what a provider of this schema said."""
-    named = {"type": _named(error)[2]}
+    """Builds an Anthropic error body, including details from an Anthropic upstream."""
+    body = {"type": _named(error)[2]}
     if isinstance(error, UpstreamFailed) and error.details.schema == ANTHROPIC:
-        named |= {name: value for name, value in _upstream_error(error).items() if name != "code"}
+        body |= {name: value for name, value in _upstream_error(error).items() if name != "code"}
     return {
         "type": "error",
-        "error": {**named, "message": _message(error)},
+        "error": {**body, "message": _message(error)},
         "request_id": request_id,
     }
 
 
 def status_of(error: GatewayError) -> int:
-    """The HTTP status of an error; the upstream's own if it concerns the client."""
+    """Returns an error's HTTP status, or the upstream's status if it is relevant to the client."""
     if isinstance(error, UpstreamFailed) and error.upstream_status in _OF_STATUS:
         return error.upstream_status
     return error.status

@@ -1,4 +1,4 @@
-"""A cache for answers, separate for each project."""
+"""A response cache, isolated per project."""
 
 from tondo.genai_gateway.caching.cache import AnswerCache, CacheKey, MemoryCache
 

@@ -1,4 +1,4 @@
-"""A bounded cache for answers in memory, and which requests ask the same question.
+"""A bounded in-memory response cache, and the keys that identify equivalent requests.
 
 For a route that caches by wording, differences without meaning are ignored. Everything that could
 carry meaning must be the same, in the same order. Embeddings are no substitute: they find "did the
@@ -54,7 +54,7 @@ class CacheKey:
 
     @classmethod
     def of(cls, exchange: Exchange) -> CacheKey:
-        """The key of an exchange after its guardrails."""
+        """Returns the cache key for an exchange that has passed its input guardrails."""
         # Extra fields, such as log probabilities, may differ between complete and streamed answers.
         stream = exchange.request.stream and bool(exchange.request.extra)
         request = replace(exchange.request, stream=stream, stream_usage=False, user="")
@@ -78,7 +78,7 @@ class _Entry:
 
 
 class MemoryCache:
-    """Stores answers in memory, and evicts the least recently used ones."""
+    """An in-memory LRU cache of model responses."""
 
     def __init__(self, clock: Clock, most_bytes: int = 64 * 1024 * 1024) -> None:
         self._clock = clock
@@ -87,7 +87,10 @@ class MemoryCache:
         self._bytes = 0
 
     def get(self, key: CacheKey, oldest: int) -> Answer | None:
-        """The answer, if it was stored at ``oldest`` (UTC µs) or later and has not expired."""
+        """Returns the cached response, or None if it is missing or expired.
+
+        Responses stored before ``oldest`` (UTC microseconds) are ignored.
+        """
         entry = self._entries.get(key)
         if entry is None or entry.put_at < oldest:
             return None
@@ -98,7 +101,7 @@ class MemoryCache:
         return entry.answer
 
     def put(self, key: CacheKey, answer: Answer, ttl_s: int) -> None:
-        """Stores an answer for ``ttl_s`` seconds, unless it exceeds a quarter of the cache."""
+        """Stores a response for ``ttl_s`` seconds, unless it exceeds a quarter of the cache."""
         self.remove(key)
         size = len(orjson.dumps(answer, default=_kind)) + 200
         if size > self._most_bytes // 4:
@@ -110,7 +113,7 @@ class MemoryCache:
             self.remove(next(iter(self._entries)))
 
     def remove(self, key: CacheKey) -> None:
-        """Removes an answer, if there is one."""
+        """Removes a cached response, if present."""
         entry = self._entries.pop(key, None)
         if entry is not None:
             self._bytes -= entry.size
@@ -120,7 +123,7 @@ AnswerCache = MemoryCache
 
 
 def _reworded(message: Message) -> Message:
-    """A user's message with normalized wording; other messages are not changed."""
+    """Normalizes the wording of a user message. Other messages are returned unchanged."""
     if message.role != "user":
         return message
     parts = [replace(p, text=wording(p.text)) if isinstance(p, Text) else p for p in message.parts]
@@ -128,7 +131,7 @@ def _reworded(message: Message) -> Message:
 
 
 def _reworded_document(document: Extra) -> Extra:
-    """The same for the client's own document."""
+    """Normalizes the wording of the user messages in a raw request body."""
     changed = dict(document)
     for name in ("messages", "input"):
         conversation = document.get(name)
@@ -150,7 +153,7 @@ def _reworded_turn(turn: Json) -> Json:
 
 
 def _question(document: Extra) -> Json:
-    """What a document asks for: not by whom, nor how the answer travels."""
+    """Returns a request body without its user IDs and streaming options."""
     question = {name: value for name, value in document.items() if name not in _IRRELEVANT}
     if isinstance(question.get("metadata"), dict):
         question["metadata"] = {n: v for n, v in question["metadata"].items() if n != "user_id"}
@@ -164,7 +167,7 @@ def _kind(value: Any) -> Any:
 
 
 def wording(text: str) -> str:
-    """A text without greetings, politeness, extra spaces and the punctuation after a question.
+    """Strips greetings, polite phrases, extra spaces and a question's final punctuation.
 
     Texts with the same result ask the same question. Case matters except for the first letter:
     ``May`` is not ``may``, and ``US`` is not ``us``.

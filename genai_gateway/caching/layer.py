@@ -1,4 +1,4 @@
-"""The layer for the cache, below the guardrails: it stores placeholders, never their values."""
+"""The cache layer. It runs below the guardrails, so it stores placeholders, not their values."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from tondo.genai_gateway.conversation import Answer, Json, Opaque, Text
 from tondo.genai_gateway.events import Cited, Event, Fold, Native, Stream, Unknown, unfold
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 
-# Answers that ended as the request implies; any other may end differently next time.
+# Only responses that ended normally are cached; others may end differently on a retry.
 _WELL = frozenset({"stop", "stop_sequence", "tools", "length"})
-# The fields of chat completions that have a place in the gateway's own events. The other schemas
-# name each thing that they add, so the gateway knows what it does not know.
+# Chat completion fields that the gateway's events can represent. Other schemas need no such list:
+# they tag their content with a type, so unknown content is easy to detect.
 _FIELDS = """
 choices content created delta finish_reason id index message model object obfuscation reasoning
 reasoning_content refusal role service_tier system_fingerprint text tool_calls usage
@@ -25,7 +25,7 @@ _KNOWN = frozenset(_FIELDS.split())
 
 
 class Cached:
-    """Answers from the cache if the route has one and the client allows it.
+    """Serves responses from the cache if the route enables it and the client allows it.
 
     In the ``Cache-Control`` header of a request, ``no-cache`` ignores a cached answer, ``no-store``
     also stores none, and ``max-age`` limits the age of an answer.
@@ -37,7 +37,7 @@ class Cached:
         self._clock = clock
 
     async def __call__(self, exchange: Exchange) -> Reply:
-        """The cached reply, or the model's, which is then stored."""
+        """Returns the cached reply, or calls the model and caches its reply."""
         ttl_s = exchange.route.cache_s
         if not ttl_s:
             return await self._inner(exchange)
@@ -58,7 +58,7 @@ class Cached:
         return self._storing(reply, key, ttl_s)
 
     def forget(self, exchange: Exchange) -> None:
-        """Removes the answer to an exchange, because a guardrail would refuse it every time."""
+        """Evicts an exchange's response, which a guardrail would reject on every cache hit."""
         if exchange.route.cache_s:
             self._cache.remove(CacheKey.of(exchange))
 
@@ -95,14 +95,14 @@ def _directives(header: str) -> dict[str, str]:
 
 
 def _is_whole(event: Event) -> bool:
-    """Whether an event of a stream has nothing that the whole answer would lack."""
+    """Checks whether a stream event can be merged into a complete response without loss."""
     if type(event) is Native:
         return event.data == b"[DONE]" or _is_known(orjson.loads(event.data))
     return not isinstance(event, (Cited, Unknown))
 
 
 def _is_whole_as_stream(answer: Answer) -> bool:
-    """Whether a stream would have all of an answer: citations and images have no place in it."""
+    """Checks whether a response can be streamed without losing citations or images."""
     parts = [part for choice in answer.choices for part in choice.parts]
     if any(isinstance(p, Opaque) or (isinstance(p, Text) and p.extra) for p in parts):
         return False
@@ -114,7 +114,7 @@ def _is_known(document: Any) -> bool:
 
 
 def _names_in(document: Json) -> Iterator[str]:
-    """The names of fields with a value, down to the messages."""
+    """Yields the names of non-empty fields, including those in choices and messages."""
     for name, value in document.items():
         if value or value == 0:
             yield name

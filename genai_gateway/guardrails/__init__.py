@@ -1,4 +1,4 @@
-"""Guardrails: policies with steps that scan requests and answers."""
+"""Guardrails: policies whose steps scan requests and responses."""
 
 from tondo.genai_gateway.guardrails.policy import Policy, Step, read_policy
 

@@ -1,4 +1,4 @@
-"""The port of detectors, and the normalization of texts before a scan."""
+"""The detector interface, and text normalization before scanning."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
-# What can hide a finding. Escapes: texts are often JSON, where a line break puts an n before the
-# next word. Invisible characters, which Unicode calls "default ignorable". Digits of other scripts.
+# Three things can hide a finding: escapes (in JSON, a line break puts an "n" before the next word),
+# invisible characters (Unicode's "default ignorable" set), and non-ASCII digits.
 _ESCAPE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|[bfnrt])")
 _HIDING = re.compile(
     _ESCAPE.pattern + r"|[\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f"
@@ -20,7 +20,7 @@ _HIDING = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A finding in a text: its kind and its position (in characters, end excluded)."""
+    """A detector match: its kind and character range (``end`` is exclusive)."""
 
     kind: str
     start: int
@@ -28,7 +28,7 @@ class Finding:
 
 
 class Detector(Protocol):
-    """Finds one family of values in a text.
+    """Finds one category of sensitive values in text.
 
     ``longest`` limits the length of a finding, and so how much text the scan of a stream holds
     back. A finding must not depend on more than three characters before it and one after it.
@@ -37,18 +37,18 @@ class Detector(Protocol):
     longest: int = 512
 
     def find(self, text: str) -> Iterable[Finding]:
-        """The findings in order, without overlaps."""
+        """Returns non-overlapping findings, sorted by position."""
         ...
 
     def open_from(self, text: str) -> int:
-        """Where a finding may begin that more text would complete or change; the length if nowhere.
+        """Returns the index where an incomplete finding may start, or ``len(text)`` if none can.
 
-        It may be too early, never too late.
+        The index may be too early, but never too late.
         """
         ...
 
     def is_innocent(self, text: str) -> bool:
-        """Whether an ASCII text has no findings, whatever text follows.
+        """Checks that ASCII text has no findings, regardless of what follows it.
 
         This runs for every chunk of a stream, so it must be fast; if in doubt, it returns False.
         """
@@ -72,7 +72,7 @@ class Pattern:
 
 
 class PatternDetector(Detector):
-    """Finds what regular expressions match and their validators confirm."""
+    """A detector that matches regular expressions and validates each match."""
 
     def __init__(
         self,
@@ -81,8 +81,8 @@ class PatternDetector(Detector):
         open_tail: re.Pattern[str],
     ) -> None:
         self._patterns = tuple(patterns)
-        # Without this sign there are no findings, so most texts are not scanned further. If every
-        # pattern has a hint, no sign is needed: a string is found faster than an expression.
+        # A prefilter: text that does not match it has no findings and is skipped. If every
+        # pattern has a hint, it is not needed, since a substring search is faster than a regex.
         self._sign = sign
         self._open_tail = open_tail
 
@@ -99,7 +99,7 @@ class PatternDetector(Detector):
 
 
 def without_overlaps(findings: list[Finding]) -> list[Finding]:
-    """The findings in order; of two that overlap, the first counts, or else the longer one."""
+    """Sorts findings and drops overlaps, preferring the earlier and then the longer finding."""
     if len(findings) < 2:
         return findings
     separate: list[Finding] = []
@@ -110,7 +110,7 @@ def without_overlaps(findings: list[Finding]) -> list[Finding]:
 
 
 class _Narrow(dict[int, str]):
-    """The usual form of each character, by its code: for ``str.translate``."""
+    """A lazy ``str.translate`` table that maps code points to their NFKC form."""
 
     def __missing__(self, code: int) -> str:
         narrow = self[code] = unicodedata.normalize("NFKC", chr(code))
@@ -121,69 +121,69 @@ _NARROW = _Narrow()
 
 
 def plain(text: str) -> str:
-    """A text without escapes and invisible characters, with ASCII digits and normal width.
+    """Decodes escapes, drops invisible characters, and normalizes digits and character width.
 
     Returns the same object if nothing changes.
     """
-    hiding = _HIDING
+    pattern = _HIDING
     if text.isascii():
-        hiding = _ESCAPE
+        pattern = _ESCAPE
         if "\\" not in text:
             return text
-    elif unicodedata.is_normalized("NFKC", text) and not hiding.search(text):
+    elif unicodedata.is_normalized("NFKC", text) and not pattern.search(text):
         return text
-    return hiding.sub(_shown, text).translate(_NARROW)
+    return pattern.sub(_shown, text).translate(_NARROW)
 
 
 def places_in(text: str) -> list[int]:
-    """The position of each character of the plain text in this one, and the end of this one."""
-    places: list[int] = []
+    """Maps each index in the normalized text, including its end, to an index in ``text``."""
+    offsets: list[int] = []
     start = 0
-    for hiding in _HIDING.finditer(text):
-        places += _places(text, start, hiding.start())
-        places += [hiding.start()] * len(_shown(hiding).translate(_NARROW))
-        start = hiding.end()
-    places += _places(text, start, len(text))
-    places.append(len(text))
-    return places
+    for match in _HIDING.finditer(text):
+        offsets += _places(text, start, match.start())
+        offsets += [match.start()] * len(_shown(match).translate(_NARROW))
+        start = match.end()
+    offsets += _places(text, start, len(text))
+    offsets.append(len(text))
+    return offsets
 
 
 def _places(text: str, start: int, end: int) -> Iterable[int]:
-    """The same for a section without anything hidden."""
-    stretch = text[start:end]
-    if unicodedata.is_normalized("NFKC", stretch):
+    """Returns the original offsets for a section with no escapes or invisible characters."""
+    section = text[start:end]
+    if unicodedata.is_normalized("NFKC", section):
         return range(start, end)
-    return [place for place, c in enumerate(stretch, start) for _ in _NARROW[ord(c)]]
+    return [offset for offset, c in enumerate(section, start) for _ in _NARROW[ord(c)]]
 
 
-def _shown(hiding: re.Match[str]) -> str:
-    """The character of an escape, the ASCII digit for a digit, nothing for what is invisible."""
-    if hiding[1]:
-        character = chr(int(hiding[1], 16))
+def _shown(match: re.Match[str]) -> str:
+    """Decodes an escape, converts a digit to ASCII, or drops an invisible character."""
+    if match[1]:
+        character = chr(int(match[1], 16))
         # Half of a surrogate pair, which no detector looks for.
         return "\ufffd" if "\ud800" <= character <= "\udfff" else _HIDING.sub(_shown, character)
-    if hiding[0].startswith("\\"):
+    if match[0].startswith("\\"):
         return "\n"
-    return str(unicodedata.decimal(hiding[0], ""))
+    return str(unicodedata.decimal(match[0], ""))
 
 
 def find_in(detectors: Iterable[Detector], text: str) -> list[Finding]:
-    """The findings of detectors in a text, also behind invisible and full-width characters."""
-    clear = plain(text)
-    findings = [finding for detector in detectors for finding in detector.find(clear)]
+    """Runs detectors on normalized text, and returns findings with their original offsets."""
+    normalized = plain(text)
+    findings = [finding for detector in detectors for finding in detector.find(normalized)]
     if not findings:
         return findings
     findings = without_overlaps(findings)
-    if clear is text:
+    if normalized is text:
         return findings
-    places = places_in(text)
-    return [_placed(finding, text, places) for finding in findings]
+    offsets = places_in(text)
+    return [_placed(finding, text, offsets) for finding in findings]
 
 
 def replace_found(
     text: str, findings: list[Finding], replace: Callable[[Finding, str], str]
 ) -> str:
-    """The text with each finding replaced by what ``replace`` returns for it and its text."""
+    """Replaces each finding with the result of ``replace(finding, matched_text)``."""
     parts, end = [], 0
     for finding in findings:
         parts += [text[end : finding.start], replace(finding, text[finding.start : finding.end])]
@@ -191,15 +191,15 @@ def replace_found(
     return "".join([*parts, text[end:]]) if parts else text
 
 
-def _placed(finding: Finding, text: str, places: list[int]) -> Finding:
+def _placed(finding: Finding, text: str, offsets: list[int]) -> Finding:
     # The finding ends with its last character, so that invisible ones after it remain.
-    last = places[finding.end - 1]
+    last = offsets[finding.end - 1]
     escape = _ESCAPE.match(text, last)
-    return Finding(finding.kind, places[finding.start], escape.end() if escape else last + 1)
+    return Finding(finding.kind, offsets[finding.start], escape.end() if escape else last + 1)
 
 
 def _matches(pattern: Pattern, text: str) -> Iterator[Finding]:
-    """The valid matches; one may begin inside an invalid match."""
+    """Yields a pattern's valid matches, including any that start inside an invalid match."""
     match = pattern.expression.search(text)
     while match is not None:
         start, length = match.start(), _valid_length(pattern, match[0])
@@ -209,7 +209,7 @@ def _matches(pattern: Pattern, text: str) -> Iterator[Finding]:
 
 
 def _valid_length(pattern: Pattern, value: str) -> int:
-    """The length of the valid beginning of a match; 0 if there is none."""
+    """Returns the length of a match's longest valid prefix, or 0 if it has none."""
     while pattern.valid is not None and not pattern.valid(value):
         value = value.rpartition(" ")[0] if pattern.grouped else ""
         if not value:

@@ -1,8 +1,8 @@
-"""Visits every text in the document of a client or a provider, also in fields that nobody knows.
+"""Scans every string in a raw request or response body, including unknown fields.
 
-The parts that the gateway knows are visited first: what is decided for a text there holds in the
-document too. Nothing in a request leaves unscanned but the words of its schema in their own fields,
-names that were checked, and the bytes of media.
+The parsed parts are visited first, and their results are reused for the raw body. In a request,
+only schema keywords in their expected fields, identifiers that were already checked, and media
+bytes are exempt.
 """
 
 from __future__ import annotations
@@ -33,18 +33,18 @@ from tondo.genai_gateway.guardrails.schema_words import (
 )
 from tondo.genai_gateway.words import split_data_url
 
-# Some steps judge only what is said there, so a text that was seen elsewhere is new to them.
+# Some steps scan only these fields, so a string seen in another field must be scanned again.
 _CONVERSATION = ("messages", "input", "instructions")
 _KEYWORD = re.compile(r"[a-z_]{0,40}")
 _ENCRYPTED = re.compile(r"[A-Za-z0-9+/=_-]{64,}")
-# No placeholder, which has underscores.
+# Excludes underscores, so that placeholders do not match.
 _BYTES = re.compile(r"[A-Za-z0-9+/]{36,}={0,2}")
-# Numbers below have too few digits for personal data.
+# Smaller numbers have too few digits for personal data.
 _LONG = 10**8
 
 
 class Once(Visitor):
-    """A visitor that judges each text once, and remembers its decisions."""
+    """A visitor that caches its results, so that repeated strings need no second scan."""
 
     def __init__(self, inner: Visitor) -> None:
         self._inner = inner
@@ -69,23 +69,23 @@ class Once(Visitor):
         self._inner.unread(what, place)
 
     def again(self, text: str, place: str = "extra") -> str:
-        """The text to use instead of one that may have been visited."""
+        """Returns a string's replacement, scanning the string only if no cached result applies."""
         decision = self._texts.get(text)
         if decision is None or (place in _CONVERSATION and text not in self._conversation):
             return self.text(text, place)
         return decision
 
     def seen(self, text: str) -> str:
-        """The same for one that needs no visit of its own."""
+        """Returns a string's cached replacement, or the string itself. Never scans."""
         return self._texts.get(text, text)
 
     def is_name(self, text: str) -> bool:
-        """Whether a text was checked as a name."""
+        """Returns whether a string was already checked as an identifier."""
         return text in self._names
 
 
 def hide_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
-    """The request as the model may see it, and its document too. Raises Blocked."""
+    """Redacts a request and its raw body before they are sent to the model. Raises Blocked."""
     once = Once(visitor)
     visited = visit_request(request, once)
     if not request.document:
@@ -93,21 +93,21 @@ def hide_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
     media = {part.data for part in visited.parts() if isinstance(part, Media)}
     document: Json = {}
     for name, value in request.document.items():
-        place = name if name in REQUEST_FIELDS else "request.extra"
-        document |= _Hidden(once, media, place).fields({name: value})
+        path = name if name in REQUEST_FIELDS else "request.extra"
+        document |= _Hidden(once, media, path).fields({name: value})
     return replace(visited, document=document)
 
 
 class _Hidden:
-    """Visits one field of a request; ``media`` is the base64 in its known parts."""
+    """Redacts one request field. ``media`` holds the base64 data of the parsed media parts."""
 
-    def __init__(self, visitor: Once, media: Collection[str], place: str) -> None:
+    def __init__(self, visitor: Once, media: Collection[str], path: str) -> None:
         self._visitor = visitor
         self._media = media
-        self._place = place
+        self._place = path
 
     def fields(self, data: Json) -> Json:
-        """The fields of an object of the schema."""
+        """Redacts the keys and values of a JSON object."""
         return {
             name if name in REQUEST_FIELDS or name in DATA_FIELDS else self._change(name): (
                 self._field(name, value)
@@ -120,7 +120,7 @@ class _Hidden:
 
     def _field(self, name: str, value: Any) -> Any:
         if name == "logprobs" and isinstance(value, list):
-            # Of an earlier answer, whose hidden texts they would spell out token by token.
+            # An earlier response's logprobs would reveal redacted text token by token.
             return []
         if name not in REQUEST_FIELDS or (name == "input" and isinstance(value, dict)):
             return walk_json(value, self._change)
@@ -138,7 +138,7 @@ class _Hidden:
         return value
 
     def _items(self, name: str, items: list[Any]) -> list[Any]:
-        """The items of a list, whose texts the model may read as one."""
+        """Redacts list items, and checks for findings that span adjacent text parts."""
         changed = [self._value(name, item) for item in items]
         before = ""
         for item in changed:
@@ -169,9 +169,9 @@ class _Hidden:
 
 
 def show_document(document: Mapping[str, Any], visitor: Once) -> Json:
-    """The answer with the visitor's texts, and without log probabilities.
+    """Applies a visitor to a raw response body and removes its log probabilities.
 
-    They would repeat removed text token by token.
+    Log probabilities would reveal redacted text token by token.
     """
     return {
         name if _KEYWORD.fullmatch(name) else visitor.again(name): _shown(name, value, visitor)
@@ -208,7 +208,7 @@ def _shown_text(name: str, text: str, visitor: Once) -> str:
 
 
 def _is_bytes(name: str, text: str) -> bool:
-    """Whether a text is an image, an audio clip or a document in base64."""
+    """Checks whether a string is a base64-encoded image, audio clip or document."""
     split = split_data_url(text)
     if split is None and name != "data":
         return False

@@ -23,7 +23,7 @@ _WORDS = re.compile(r"\w(?:.*\w)?", re.DOTALL)
 
 
 class EntityDetector(Detector):
-    """Finds names."""
+    """Finds named entities: people, locations and organizations."""
 
     def __init__(self, kinds: tuple[str, ...], model: str) -> None:
         self._kinds = [kind.upper() for kind in kinds]
@@ -46,12 +46,12 @@ class EntityDetector(Detector):
 
 
 def beside_placeholders(name: Finding, text: str) -> Iterator[Finding]:
-    """The parts of a finding that are no placeholders: models may take one for half of a name."""
+    """Yields the parts of a finding outside placeholders, which models can mistake for names."""
     start = name.start
-    for hidden in _HIDDEN.finditer(text):
-        if hidden.end() > start and hidden.start() < name.end:
-            yield from _words(name.kind, text, start, hidden.start())
-            start = hidden.end()
+    for placeholder in _HIDDEN.finditer(text):
+        if placeholder.end() > start and placeholder.start() < name.end:
+            yield from _words(name.kind, text, start, placeholder.start())
+            start = placeholder.end()
     yield from _words(name.kind, text, start, name.end)
 
 

@@ -1,4 +1,4 @@
-"""Scores texts for signs of prompt injection by rules, after removing common disguises.
+"""Rule-based prompt injection scoring that undoes common obfuscation first.
 
 Rules only find what they were written for. docs/guardrails.md has their measured accuracy.
 """
@@ -156,26 +156,26 @@ _LONGEST = 200_000
 
 
 def injection_score(text: str) -> float:
-    """How much a text looks like an injection, from 0 to 1; independent signs add up."""
+    """Returns a prompt injection score from 0 to 1. Each matching rule raises the score."""
     best = 0.0
     for form in _forms(text[:_LONGEST]):
-        innocent, lower_case = 1.0, form.lower()
-        for weight, signs, expression in _EXPRESSIONS:
-            if any(sign in lower_case for sign in signs) and expression.search(lower_case):
-                innocent *= 1.0 - weight
-        best = max(best, 1.0 - innocent)
+        benign, lower_case = 1.0, form.lower()
+        for weight, keywords, expression in _EXPRESSIONS:
+            if any(word in lower_case for word in keywords) and expression.search(lower_case):
+                benign *= 1.0 - weight
+        best = max(best, 1.0 - benign)
     return round(best, 3)
 
 
 def _forms(text: str) -> Iterator[str]:
-    """The text, and its versions without common disguises."""
-    clear = plain(text)
-    yield clear
-    if any(character in clear for character in "013457@$"):
-        yield from (clear.translate(letters) for letters in _LEET)
-    if _SPACED.search(clear):
-        yield _SPACED.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), clear)
-    for match in list(_BASE64.finditer(clear))[:_MOST_DECODED]:
+    """Yields the normalized text and its deobfuscated variants."""
+    normalized = plain(text)
+    yield normalized
+    if any(character in normalized for character in "013457@$"):
+        yield from (normalized.translate(letters) for letters in _LEET)
+    if _SPACED.search(normalized):
+        yield _SPACED.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), normalized)
+    for match in list(_BASE64.finditer(normalized))[:_MOST_DECODED]:
         decoded = _decoded(match[0])
         if decoded:
             yield decoded

@@ -1,4 +1,4 @@
-"""The layer for guardrails, which scans requests before the model and answers before the client.
+"""The guardrail layer, which scans requests and responses.
 
 If a step fails, the exchange fails: nothing passes unchecked.
 """
@@ -65,7 +65,7 @@ class Guarded:
         self._guards = {name: Guard(policy) for name, policy in policies.items()}
 
     async def __call__(self, exchange: Exchange) -> Reply:
-        """The guarded reply. Raises Blocked."""
+        """Applies the route's policy to the request and its reply. Raises Blocked."""
         if not exchange.route.policy:
             return await self._inner(exchange)
         guard = self._guards[exchange.route.policy]
@@ -99,14 +99,14 @@ class Guarded:
         return _filtered(reply, choose)
 
     async def hidden(self, exchange: Exchange) -> ChatRequest:
-        """The request as the model may see it. Raises Blocked."""
+        """Returns the redacted request to send to the model. Raises Blocked."""
         if not exchange.route.policy:
             return exchange.request
         visitor = self._visitor(exchange, _all_words(exchange.request))
         return await asyncio.to_thread(hide_request, exchange.request, visitor)
 
     async def embedding(self, exchange: Exchange, request: _Texts) -> _Texts:
-        """The same for a request for embeddings or scores. Raises Blocked."""
+        """Returns a redacted embedding or rerank request. Raises Blocked."""
         if not exchange.route.policy:
             return request
         words = "".join(text for text in request.inputs if isinstance(text, str))
@@ -122,7 +122,7 @@ class Guarded:
 def _passed(
     reply: Answer, guard: Guard, vault: Vault, report: Report, check: SchemaCheck | None
 ) -> Answer:
-    """A complete answer as the client may see it. Raises Blocked."""
+    """Applies output guardrails to a complete response. Raises Blocked."""
     visitor = Once(OutputVisitor(guard, vault, report))
     answer = visit_answer(reply, visitor)
     if reply.document and (guard.output or len(vault)):
@@ -131,26 +131,26 @@ def _passed(
 
 
 async def _filtered(stream: Stream, choose: Callable[[list[Event]], StreamFilter]) -> Stream:
-    """The stream as the client may see it; its first events show which filter it needs."""
-    screen: StreamFilter | None = None
+    """Applies output guardrails to a stream, choosing the filter from its first events."""
+    stream_filter: StreamFilter | None = None
     try:
         async for events in stream:
-            if screen is None and events:
-                screen = choose(events)
-            if screen is None:
+            if stream_filter is None and events:
+                stream_filter = choose(events)
+            if stream_filter is None:
                 yield events
                 continue
-            passed = screen.of(events)
-            if passed or not events:
-                yield passed
-            if screen.failure is not None:
-                raise screen.failure
+            output = stream_filter.of(events)
+            if output or not events:
+                yield output
+            if stream_filter.failure is not None:
+                raise stream_filter.failure
     finally:
         await stream.aclose()  # type: ignore[attr-defined]
 
 
 class _EventFilter(StreamFilter):
-    """Filters a stream of another schema than the client's."""
+    """Filters a stream when the provider's schema differs from the client's."""
 
     _passed: list[Event]
 
@@ -186,7 +186,7 @@ class _EventFilter(StreamFilter):
             self._pass(self._restored(event))
 
     def _restored(self, event: Event) -> Event:
-        """The event with its stop sequence restored, which the model may know as a placeholder."""
+        """Restores placeholders in an event's stop sequence."""
         if not isinstance(event, Finished) or not event.stop_sequence:
             return event
         return replace(event, stop_sequence=self._vault.restore(event.stop_sequence))
@@ -195,18 +195,18 @@ class _EventFilter(StreamFilter):
         key = _key(event)
         channel = self._channels.get(key) or self._open(key, isinstance(event, ToolDelta))
         text = event.arguments if isinstance(event, ToolDelta) else event.text
-        shown = channel.feed(text)
+        output = channel.feed(text)
         if isinstance(event, ReasoningDelta) and event.signature:
             # The signature ends its block, so nothing of the text may follow it.
-            shown += self._channels.pop(key).end()
-        if shown and shown == text:
+            output += self._channels.pop(key).end()
+        if output and output == text:
             self._pass(event)
-        elif shown or (isinstance(event, ReasoningDelta) and event.signature):
-            self._pass(_delta(key, shown, getattr(event, "signature", "")))
+        elif output or (isinstance(event, ReasoningDelta) and event.signature):
+            self._pass(_delta(key, output, getattr(event, "signature", "")))
         self.failure = self.failure or channel.blocked
 
     def _end(self, choice: int, tools: bool) -> None:
-        """Sends what the channels of a choice held back; those of tools stay open until its end."""
+        """Flushes a choice's channels. Tool channels are flushed only if ``tools`` is set."""
         for key in list(self._channels):
             if key[1] == choice and (tools or key[0] != "tool"):
                 channel = self._channels.pop(key)
@@ -236,7 +236,7 @@ def _delta(key: _Key, text: str, signature: str = "") -> Event:
 
 
 def _all_words(request: ChatRequest) -> str:
-    """All text of a request that could contain something like a placeholder."""
+    """Joins all request text that could collide with a placeholder."""
     words = [text_of(part) for part in request.parts()]
     if request.extra or request.metadata or request.user:
         rest = (dict(request.extra), dict(request.metadata), request.user)

@@ -1,7 +1,7 @@
-"""Guards streams in their provider's own schema: texts are changed in place, the rest stays.
+"""Applies guardrails to streams in the provider's native schema, changing only their text.
 
-A text arrives in pieces, so each one has a channel, which may hold back its end. What it still
-holds when the text ends is sent just before that end.
+Text arrives in chunks, so each text field has a channel that may buffer its tail. The buffer is
+flushed just before the event that ends the field.
 """
 
 from __future__ import annotations
@@ -40,28 +40,28 @@ _READ = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, Unknown)
 _CHAT_TEXTS = ("content", "reasoning_content", "reasoning", "refusal")
 _PLAIN = frozenset({"delta", "finish_reason", "index", "logprobs"})
 _CHAT_FRAME = frozenset({"role", "tool_calls", "function_call", *_CHAT_TEXTS})
-# The same by the type of a delta in messages.
+# The text field of each delta type in Anthropic's Messages API.
 _BLOCK_TEXTS = {
     "text_delta": "text",
     "thinking_delta": "thinking",
     "input_json_delta": "partial_json",
 }
-# Deltas that are complete in themselves. What nobody knows may come in pieces.
+# Self-contained deltas. Unknown delta types are assumed to arrive in chunks.
 _COMPLETE = frozenset({"citations_delta", "signature_delta"})
 _LAST = frozenset({"response.completed", "response.incomplete", "response.failed"})
-# What differs for each piece: its number, and random text that hides its length.
+# Fields that differ in every chunk: the sequence number, and padding that hides its length.
 _APART = ("sequence_number", "obfuscation")
 _NO_FRAME: tuple[Json | None, Json] = (None, {})
 
 
 class NativeFilter(StreamFilter):
-    """Filters a stream in the ``schema`` of its provider, which is the client's too."""
+    """Filters a stream when the provider and the client use the same ``schema``."""
 
     def __init__(
         self, guard: Guard, vault: Vault, report: Report, check: SchemaCheck | None, schema: str
     ) -> None:
         super().__init__(guard, vault, report, check)
-        # The Responses API repeats each text as a whole: what is found there was found before.
+        # The Responses API repeats the full text at the end; do not count its findings twice.
         repeated = Report(report.policy) if schema == OPENAI_RESPONSES else report
         self._visitor = Once(OutputVisitor(guard, vault, repeated))
         self._amend: Callable[[Json], Iterator[Json]] = {
@@ -116,23 +116,23 @@ class NativeFilter(StreamFilter):
         return [Native(event.name and _name(body, event), orjson.dumps(body)) for body in bodies]
 
     def _plain(self, event: Native, chunk: Json) -> Native:
-        """The chunk that there is for each token, sent as it came if nothing changes."""
+        """Filters a text-only chunk (the fast path), reusing its bytes if nothing changes."""
         choices = chunk.pop("choices")
         delta, key = choices[0]["delta"], (choices[0].get("index") or 0, "content")
         text = delta["content"]
-        shown = self._more(key, text)
-        if shown == text and chunk == self._harmless:
+        output = self._more(key, text)
+        if output == text and chunk == self._harmless:
             return event
         frame = self._whole(dict(chunk))
         if frame == chunk:
             self._harmless = chunk
-        if shown == text and frame == chunk:
+        if output == text and frame == chunk:
             return event
-        delta["content"] = shown
+        delta["content"] = output
         return Native(event.name, orjson.dumps({**frame, "choices": choices}))
 
     def _chunk(self, chunk: Json) -> Iterator[Json]:
-        """A chunk of a chat completion. What was held back comes with the reason to stop."""
+        """Filters a chat completion chunk. Buffered text is sent with the finish reason."""
         choices = [self._choice(choice) for choice in chunk.pop("choices", None) or ()]
         yield {**self._whole(chunk), "choices": choices}
 
@@ -161,7 +161,7 @@ class NativeFilter(StreamFilter):
         return {**self._whole(choice), "delta": delta}
 
     def _finish(self, number: int, delta: Json, calls: list[Json]) -> None:
-        """Adds what was held back of a choice to its last delta."""
+        """Appends a choice's buffered text to its final delta."""
         thoughts = self._thoughts(number)
         if thoughts:
             content = delta.get("content") or []
@@ -184,7 +184,7 @@ class NativeFilter(StreamFilter):
                 delta[name] = (delta.get(name) or "") + rest
 
     def _thoughts(self, number: int) -> list[Json]:
-        """What was held back of the reasoning in a text, which ends where other text begins."""
+        """Flushes a choice's buffered inline reasoning, which ends when regular text starts."""
         if number not in self._thinks:
             return []
         self._thinks.remove(number)
@@ -192,14 +192,14 @@ class NativeFilter(StreamFilter):
         return [{"type": "thinking", "thinking": [_text(rest)]}] if rest else []
 
     def _content(self, content: Any, key: _Key) -> Any:
-        """A piece of text; some models put it in a list, with their reasoning."""
+        """Filters delta content: a string, or a list of text and reasoning parts."""
         if isinstance(content, str):
             thoughts = self._thoughts(key[0]) if content and key[1] == "content" else []
-            shown = self._more(key, content)
-            return [*thoughts, _text(shown)] if thoughts else shown
+            output = self._more(key, content)
+            return [*thoughts, _text(output)] if thoughts else output
         if not isinstance(content, list):
             return None
-        return [shown for part in content for shown in self._part(part, key)]
+        return [output for part in content for output in self._part(part, key)]
 
     def _part(self, part: Json, key: _Key) -> Iterator[Json]:
         kind, number = part.get("type"), key[0]
@@ -217,7 +217,7 @@ class NativeFilter(StreamFilter):
             yield {**self._unread(part), "type": kind}
 
     def _piece(self, data: Json, name: str, key: _Key, json: bool = False) -> Json:
-        """An object of which one field is a piece of a text."""
+        """Filters an object whose ``name`` field holds a chunk of streamed text."""
         rest = {field: value for field, value in data.items() if field != name}
         return {**self._whole(rest), name: self._more(key, data.get(name) or "", json)}
 
@@ -230,7 +230,7 @@ class NativeFilter(StreamFilter):
         return {**self._whole(rest), "function": self._function(function, key)}
 
     def _function(self, function: Json, key: _Key) -> Json:
-        """A piece of the arguments of a call, and in the first one its name."""
+        """Filters a function call delta: a chunk of arguments and, if present, the name."""
         if isinstance(function.get("name"), str):
             self._visitor.name(function["name"], "answer")
         if not isinstance(function.get("arguments"), str):
@@ -238,7 +238,7 @@ class NativeFilter(StreamFilter):
         return self._piece(function, "arguments", key, json=True)
 
     def _message_event(self, event: Json) -> Iterator[Json]:
-        """An event of a message. What was held back comes before the end of its block."""
+        """Filters a Messages API event, flushing buffered text before its block ends."""
         kind, index = event["type"], event.get("index")
         delta = event.get("delta") or {}
         if kind == "content_block_delta" and delta.get("type") not in _COMPLETE:
@@ -255,7 +255,7 @@ class NativeFilter(StreamFilter):
         yield self._whole(event)
 
     def _block_delta(self, index: int | None, delta: Json) -> Json:
-        """A piece of a block. Of an unknown kind, every text may be a piece of a longer one."""
+        """Filters a block delta. For unknown types, every string is treated as streamed text."""
         kind = str(delta.get("type"))
         name = _BLOCK_TEXTS.get(kind)
         if name is not None:
@@ -263,24 +263,24 @@ class NativeFilter(StreamFilter):
         texts = [n for n, value in delta.items() if isinstance(value, str) and n != "type"]
         rest = {n: value for n, value in delta.items() if n not in texts and n != "type"}
         names = {self._visitor.name(n, "answer"): delta[n] for n in texts}
-        shown = {n: self._more((index, kind, n), text) for n, text in names.items()}
-        return {"type": kind, **self._unread(rest), **shown}
+        output = {n: self._more((index, kind, n), text) for n, text in names.items()}
+        return {"type": kind, **self._unread(rest), **output}
 
     def _response_event(self, event: Json) -> Iterator[Json]:
-        """An event of a response. What was held back comes before the whole text."""
+        """Filters a Responses API event, flushing buffered text before the full text is sent."""
         kind = str(event["type"])
         text, _, end = kind.rpartition(".")
-        places = (event.get(f"{name}_index") for name in ("output", "content", "summary"))
-        key = (text, *places)
+        indexes = (event.get(f"{name}_index") for name in ("output", "content", "summary"))
+        key = (text, *indexes)
         if end == "delta" and isinstance(event.get("delta"), str):
-            shown = self._more(key, event.pop("delta"), json="arguments" in text)
+            output = self._more(key, event.pop("delta"), json="arguments" in text)
             self._latest[key] = event
-            yield self._numbered({**self._whole(event), "delta": shown})
+            yield self._numbered({**self._whole(event), "delta": output})
             return
         number = event.get("sequence_number")
-        for open_ in list(self._channels):
-            if open_ == key or kind in _LAST:
-                rest, latest = self._end(open_), self._latest.pop(open_)
+        for open_key in list(self._channels):
+            if open_key == key or kind in _LAST:
+                rest, latest = self._end(open_key), self._latest.pop(open_key)
                 if rest:
                     latest = {**self._whole(latest), "delta": rest, "sequence_number": number}
                     yield self._numbered(latest)
@@ -288,18 +288,18 @@ class NativeFilter(StreamFilter):
         yield self._numbered(self._whole(event))
 
     def _numbered(self, event: Json) -> Json:
-        """The event with its number, after those that were added before it."""
+        """Shifts an event's sequence number to account for inserted events."""
         if event.get("sequence_number") is not None:
             event["sequence_number"] += self._added
         return event
 
     def _more(self, key: _Key, text: str, json: bool = False) -> str:
-        """What may be sent now of a text that goes on."""
+        """Feeds a chunk to its channel, and returns the text that is safe to send."""
         channel = self._channels.get(key) or self._open(key, json)
         return self._shown(key, channel, channel.feed(text))
 
     def _end(self, key: _Key) -> str:
-        """What was held back of a text that is complete."""
+        """Closes a channel and returns its buffered text."""
         channel = self._channels.pop(key)
         return self._shown(key, channel, channel.end())
 
@@ -310,20 +310,20 @@ class NativeFilter(StreamFilter):
         return text
 
     def _whole(self, data: Json) -> Json:
-        """Data whose texts are complete, with the changes of the policy.
+        """Applies the policy to fields that are not split across chunks.
 
-        Around each piece of a text stands the same, which is visited once.
+        These fields usually repeat in every chunk, so the result is cached.
         """
-        apart = {name: data.pop(name) for name in _APART if name in data}
+        per_chunk = {name: data.pop(name) for name in _APART if name in data}
         names = tuple(data)
         before, after = self._frames.get(names, _NO_FRAME)
         if before != data:
             after = show_document(data, self._visitor)
             self._frames[names] = data, after
-        return {**after, **apart}
+        return {**after, **per_chunk}
 
     def _unread(self, data: Json) -> Json:
-        """Fields that may hold parts of a text, which cannot be scanned: a policy decides."""
+        """Passes or drops unscannable fields, according to the policy's ``unread`` setting."""
         if not data or self._guard.policy.unread == "pass":
             return self._whole(data)
         self._report.unread["stream event"] += 1
@@ -331,12 +331,12 @@ class NativeFilter(StreamFilter):
 
 
 def _text(text: str) -> Json:
-    """A text as a part of a list, which some models write instead of one text."""
+    """Wraps a string as a text part, for models that send content as a list."""
     return {"type": "text", "text": text}
 
 
 def _is_plain(body: Json) -> bool:
-    """Whether a chunk of a chat completion has a piece of text and nothing else."""
+    """Checks whether a chat completion chunk contains only text."""
     choices = body.get("choices")
     if not choices or len(choices) > 1:
         return False
@@ -353,7 +353,7 @@ def _is_plain(body: Json) -> bool:
 
 
 def _unfinished(parsed: list[Event], natives: list[Native]) -> list[Event]:
-    """What may be sent of an event in which a step refuses: its text, but no good end."""
+    """Strips the finish reason from a blocked event, so that it does not look successful."""
     if not any(isinstance(event, Finished) for event in parsed):
         return [*parsed, *natives]
     texts: list[Event] = [event for event in parsed if not isinstance(event, Finished)]
@@ -371,7 +371,7 @@ def _name(body: Json, event: Native) -> bytes:
 
 
 def _word(key: _Key, text: str) -> Event:
-    """A piece of text as the other layers know it: they count it, and check its schema."""
+    """Converts a text chunk to a gateway event, for metering and schema validation."""
     if key[1] == "content":
         return TextDelta(text, key[0])
     kind = key[0] if isinstance(key[0], str) else key[1]

@@ -80,7 +80,7 @@ def card(text: str) -> bool:
 
 
 def iban(text: str) -> bool:
-    """Whether a text has the length of its country's IBANs, and a valid checksum (ISO 13616)."""
+    """Checks an IBAN's country-specific length and its checksum (ISO 13616)."""
     compact = text.replace(" ", "").upper()
     if f"{compact[:2]}{len(compact)}" not in _IBANS:
         return False
@@ -94,7 +94,7 @@ def ssn(text: str) -> bool:
 
 
 def ip_address(text: str) -> bool:
-    """Whether a text is an IP address that could identify a person."""
+    """Checks whether a string is an IP address that could identify a person."""
     try:
         ip = ipaddress.ip_address(text)
     except ValueError:
@@ -106,8 +106,8 @@ def ip_address(text: str) -> bool:
 
 def phone(text: str) -> bool:
     """Whether a number has 7 to 15 digits (E.164), or 9 to 11 without a country code."""
-    least, most = (9, 11) if text.startswith(("0", "(0")) and text[:3] != "001" else (7, 15)
-    return least <= sum(c.isdigit() for c in text.partition("x")[0]) <= most
+    low, high = (9, 11) if text.startswith(("0", "(0")) and text[:3] != "001" else (7, 15)
+    return low <= sum(c.isdigit() for c in text.partition("x")[0]) <= high
 
 
 PATTERNS = {
@@ -133,6 +133,6 @@ _OPEN_TAIL = re.compile(
 
 
 def personal_detector(kinds: tuple[str, ...] = KINDS) -> PatternDetector:
-    """A detector for these kinds of personal data."""
+    """Creates a detector for the given kinds of personal data."""
     names = [*kinds, *(["ipv6"] if "ip" in kinds else [])]
     return PatternDetector([PATTERNS[name] for name in names], _SIGN, _OPEN_TAIL)

@@ -32,8 +32,8 @@ class PhraseDetector(Detector):
 
     def open_from(self, text: str) -> int:
         # A complete phrase at the end counts too: it may be part of a longer word.
-        least = max(0, len(text) - self.longest - 1)
-        open_ = (n for n in range(least, len(text)) if _folded(text[n:]) in self._beginnings)
+        start = max(0, len(text) - self.longest - 1)
+        open_ = (n for n in range(start, len(text)) if _folded(text[n:]) in self._beginnings)
         return next(open_, len(text))
 
     def is_innocent(self, text: str) -> bool:
@@ -41,7 +41,7 @@ class PhraseDetector(Detector):
 
 
 def _folded(text: str) -> str:
-    """A text without case, and with one space between its words."""
+    """Case-folds a string and collapses its whitespace."""
     # Only the Turkish İ folds into two characters; regular expressions match it as an i.
     return " ".join(text.casefold().replace("i\u0307", "i").split())
 

@@ -29,7 +29,7 @@ class Vault:
 
     @classmethod
     def apart_from(cls, text: str) -> Vault:
-        """A vault whose placeholders cannot be confused with anything in a text."""
+        """Creates a vault whose placeholders do not collide with anything in ``text``."""
         mark, number = MARK, 1
         while mark in text:
             number += 1
@@ -45,7 +45,7 @@ class Vault:
         return self._longest
 
     def hide(self, kind: str, value: str) -> str:
-        """The placeholder for a value, which is created on first use."""
+        """Returns a value's placeholder, creating it on first use."""
         placeholder = self._placeholders.get((kind, value))
         if placeholder is None:
             placeholder = f"{self._mark}_{kind}_{self._counts[kind]}"
@@ -57,19 +57,19 @@ class Vault:
         return placeholder
 
     def restore(self, text: str) -> str:
-        """The text with placeholders replaced by their values; unknown ones remain."""
+        """Replaces placeholders with their values. Unknown placeholders are left unchanged."""
         if self._mark not in text or not self._values:
             return text
         return self._known().sub(lambda m: self._values[m[0]], text)
 
     def restore_json(self, text: str) -> str:
-        """The same for JSON text, with the values escaped."""
+        """Replaces placeholders in a JSON string with their escaped values."""
         if self._mark not in text or not self._values:
             return text
         return self._known().sub(lambda m: orjson.dumps(self._values[m[0]]).decode()[1:-1], text)
 
     def open_from(self, text: str) -> int:
-        """Where a placeholder may begin that more text would complete; the length if nowhere."""
+        """Returns the index where a partial placeholder may start, or ``len(text)``."""
         start = text.find(MARK[0], max(0, len(text) - self._longest))
         while start >= 0:
             tail = text[start:]
@@ -79,11 +79,11 @@ class Vault:
         return len(text)
 
     def binding(self) -> tuple[tuple[str, str], ...]:
-        """The placeholders and their values, on which a cached answer depends."""
+        """Returns the (placeholder, value) pairs, for use in cache keys."""
         return tuple(self._values.items())
 
     def _known(self) -> re.Pattern[str]:
-        """An expression for the existing placeholders; a further digit would make another one."""
+        """Returns a regex that matches this vault's placeholders unless a digit follows."""
         if self._expression is None:
             names = sorted(self._values, key=len, reverse=True)
             self._expression = re.compile(f"(?:{'|'.join(names)})(?!\\d)")

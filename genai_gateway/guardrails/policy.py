@@ -40,7 +40,7 @@ _USED_BY = {
     "phrases": ("phrases",),
     "threshold": ("injection", "topics"),
 }
-"""The steps that read each of the settings which every step accepts."""
+"""The steps that use each shared setting. Other steps accept the setting but ignore it."""
 _log = logging.getLogger("tondo.gateway")
 SHADOW = "shadow"
 
@@ -147,11 +147,11 @@ def _step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
 def _sides(fields: Fields, kind: str) -> tuple[str, ...]:
     sides = _choose(fields, "on", ("input", "output"), _SIDES[kind])
     if kind in _INPUT_ONLY and "output" in sides:
-        place = fields.place("on")
-        what = f"{place}: the step {kind} cannot scan answers"
-        if kind != "injection":  # release 0.1 accepts it there, so a gateway must go on starting
-            raise BadRequest(what, "Remove this setting: the default is input.", place)
-        _log.warning("%s; only the input is scanned", what)
+        path = fields.place("on")
+        message = f"{path}: the step {kind} cannot scan answers"
+        if kind != "injection":  # release 0.1 accepts it there, so startup must not fail
+            raise BadRequest(message, "Remove this setting: the default is input.", path)
+        _log.warning("%s; only the input is scanned", message)
         return tuple(side for side in sides if side != "output")
     return sides
 

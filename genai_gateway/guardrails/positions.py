@@ -1,4 +1,4 @@
-"""Visits every text in a request or an answer once."""
+"""Applies a visitor to every string in a request or response."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from tondo.genai_gateway.guardrails.schema_words import EFFORTS
 JsonChange = Callable[[str], str]
 _T = TypeVar("_T")
 _Texts = TypeVar("_Texts", bound=EmbeddingRequest)
-# Of two texts that are read as one, so much of the first may be part of a finding.
+# The number of trailing characters retained to detect findings that span two text parts.
 LONGEST_FINDING = 4_096
-# What providers need as it is. Anything else in such a field is a text. The shortest images have
+# Formats that providers need unchanged; anything else is scanned as text. The shortest images have
 # more bytes than the longest numbers that can be personal data.
 _BYTES = re.compile(r"[A-Za-z0-9+/=_-]{36,}")
 _MEDIA_URL = re.compile(
@@ -46,18 +46,18 @@ _MEDIA_TYPE = re.compile(r"[a-z]+/[\w.+-]+")
 
 
 class Visitor(Protocol):
-    """The actions for each text. ``place`` says where it is, for error messages."""
+    """Callbacks for the strings in a request or response, each with its field path."""
 
     def text(self, text: str, place: str) -> str:
-        """The text to use instead of this one."""
+        """Scans free text and returns its replacement."""
         ...
 
     def name(self, text: str, place: str) -> str:
-        """The name to use instead of this one: providers need their own back. Raises Blocked."""
+        """Checks and returns an identifier, which must not be redacted. Raises Blocked."""
         ...
 
     def seam(self, before: str, after: str, place: str) -> None:
-        """Checks two texts that the model reads as one. Raises Blocked."""
+        """Checks for findings that span two adjacent text parts. Raises Blocked."""
         ...
 
     def unread(self, what: str, place: str) -> None:
@@ -66,7 +66,7 @@ class Visitor(Protocol):
 
 
 def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
-    """The request with the visitor's texts."""
+    """Returns a chat request with the visitor applied to every string."""
     visitor.name(request.model, "model")
     if request.tool_choice is not None:
         visitor.name(request.tool_choice.name, "tool_choice")
@@ -87,7 +87,7 @@ def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
 
 
 def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
-    """The same for a request for embeddings; token numbers cannot be scanned."""
+    """Applies a visitor to an embedding request. Token IDs cannot be scanned."""
     inputs: list[str | list[int]] = []
     for n, text in enumerate(request.inputs):
         if isinstance(text, str):
@@ -101,7 +101,7 @@ def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
 
 
 def visit_answer(answer: Answer, visitor: Visitor) -> Answer:
-    """The answer with the visitor's texts."""
+    """Returns a response with the visitor applied to every string."""
     choices = tuple(
         Choice(
             _parts(choice.parts, f"choices[{n}]", visitor),
@@ -115,7 +115,7 @@ def visit_answer(answer: Answer, visitor: Visitor) -> Answer:
 
 
 def _changed(value: _T, fields: dict[str, Any]) -> _T:
-    """The value with these fields; the same object if nothing changes, because copies are slow."""
+    """Replaces dataclass fields, skipping the slow copy if nothing changes."""
     new = {name: field for name, field in fields.items() if field != getattr(value, name)}
     return replace(value, **new) if new else value  # type: ignore[type-var]
 
@@ -157,107 +157,107 @@ def _repeats_keys(text: str) -> bool:
     """Whether an object has a key twice: JSON parsers return only the last value."""
     repeated = False
 
-    def look(pairs: list[tuple[str, Any]]) -> None:
+    def check_pairs(pairs: list[tuple[str, Any]]) -> None:
         nonlocal repeated
         repeated = repeated or len(dict(pairs)) < len(pairs)
 
-    json.loads(text, object_pairs_hook=look)
+    json.loads(text, object_pairs_hook=check_pairs)
     return repeated
 
 
 def _place(message: Message) -> str:
-    """The place of a message: the operator's instructions, or the conversation."""
+    """Returns a message's path prefix: ``instructions`` or ``messages``."""
     return "instructions" if message.role in ("system", "developer") else "messages"
 
 
-def _message(message: Message, place: str, visitor: Visitor) -> Message:
-    parts = _parts(message.parts, place, visitor)
-    return Message(message.role, parts, _extra(message.extra, place, visitor))
+def _message(message: Message, path: str, visitor: Visitor) -> Message:
+    parts = _parts(message.parts, path, visitor)
+    return Message(message.role, parts, _extra(message.extra, path, visitor))
 
 
-def _parts(parts: tuple[Part, ...], place: str, visitor: Visitor) -> tuple[Part, ...]:
-    changed = tuple(_part(part, place, visitor) for part in parts)
+def _parts(parts: tuple[Part, ...], path: str, visitor: Visitor) -> tuple[Part, ...]:
+    changed = tuple(_part(part, path, visitor) for part in parts)
     before = ""
     for part in changed:
         if not isinstance(part, Text):
             before = ""
             continue
         if before:
-            visitor.seam(before, part.text, place)
+            visitor.seam(before, part.text, path)
         before = (before + part.text)[-LONGEST_FINDING:]
     return changed
 
 
-def _part(part: Part, place: str, visitor: Visitor) -> Part:
+def _part(part: Part, path: str, visitor: Visitor) -> Part:
     if isinstance(part, Text):
-        extra = _extra(part.extra, place, visitor)
-        text = visitor.text(part.text, f"{place}.text")
+        extra = _extra(part.extra, path, visitor)
+        text = visitor.text(part.text, f"{path}.text")
         return part if text == part.text and extra is part.extra else Text(text, extra)
     if isinstance(part, ToolCall):
-        change = _at(visitor, f"{place}.tool.arguments")
+        change = _at(visitor, f"{path}.tool.arguments")
         return ToolCall(
-            visitor.name(part.id, f"{place}.tool.id"),
-            visitor.name(part.name, f"{place}.tool.name"),
+            visitor.name(part.id, f"{path}.tool.id"),
+            visitor.name(part.name, f"{path}.tool.name"),
             change_json_text(part.arguments, change),
-            _extra(part.extra, place, visitor),
+            _extra(part.extra, path, visitor),
         )
     if isinstance(part, ToolResult):
-        visitor.name(part.call_id, f"{place}.tool.id")
-        parts = _parts(part.parts, f"{place}.result", visitor)
-        return replace(part, parts=parts, extra=_extra(part.extra, place, visitor))
+        visitor.name(part.call_id, f"{path}.tool.id")
+        parts = _parts(part.parts, f"{path}.result", visitor)
+        return replace(part, parts=parts, extra=_extra(part.extra, path, visitor))
     if isinstance(part, Reasoning):
-        visitor.name(part.signature, f"{place}.reasoning")
-        return replace(part, text=visitor.text(part.text, f"{place}.reasoning"))
+        visitor.name(part.signature, f"{path}.reasoning")
+        return replace(part, text=visitor.text(part.text, f"{path}.reasoning"))
     if isinstance(part, Refusal):
-        return Refusal(visitor.text(part.text, f"{place}.refusal"))
-    return _unread(part, place, visitor)
+        return Refusal(visitor.text(part.text, f"{path}.refusal"))
+    return _unread(part, path, visitor)
 
 
-def _unread(part: Media | Opaque, place: str, visitor: Visitor) -> Part:
+def _unread(part: Media | Opaque, path: str, visitor: Visitor) -> Part:
     if isinstance(part, Media):
         data = part.data
-        visitor.unread(part.kind, place)
+        visitor.unread(part.kind, path)
         return replace(
             part,
-            url=_named(_URL.fullmatch, part.url, f"{place}.url", visitor),
-            media_type=_named(_MEDIA_TYPE.fullmatch, part.media_type, f"{place}.type", visitor),
-            data=data if not data or _BYTES.fullmatch(data) else visitor.text(data, place),
-            extra=_extra(part.extra, place, visitor),
+            url=_named(_URL.fullmatch, part.url, f"{path}.url", visitor),
+            media_type=_named(_MEDIA_TYPE.fullmatch, part.media_type, f"{path}.type", visitor),
+            data=data if not data or _BYTES.fullmatch(data) else visitor.text(data, path),
+            extra=_extra(part.extra, path, visitor),
         )
-    visitor.unread(str(part.data.get("type", "part")), place)
-    change = _at(visitor, place)
+    visitor.unread(str(part.data.get("type", "part")), path)
+    change = _at(visitor, path)
     return replace(part, data=walk_json(part.data, lambda t: t if is_media_url(t) else change(t)))
 
 
 def is_media_url(text: str) -> bool:
-    """Whether a text is a file in base64, in which words and numbers are accidents."""
+    """Checks for a base64 media URL, in which any detector match would be a false positive."""
     return text.startswith("data:") and _MEDIA_URL.fullmatch(text) is not None
 
 
-def _named(has_form: Callable[[str], object], value: str, place: str, visitor: Visitor) -> str:
-    """A value that is only checked if it has its form, and else is a text like any other."""
+def _named(has_form: Callable[[str], object], value: str, path: str, visitor: Visitor) -> str:
+    """Visits a value as an identifier if it has the expected format, otherwise as free text."""
     if not value:
         return value
-    return visitor.name(value, place) if has_form(value) else visitor.text(value, place)
+    return visitor.name(value, path) if has_form(value) else visitor.text(value, path)
 
 
 def _effort(effort: str | None, visitor: Visitor) -> str | None:
-    """The effort; what the gateway does not know as one may be any text."""
+    """Visits the reasoning effort, treating unknown levels as free text."""
     if not effort or visitor.name(effort, "effort") in EFFORTS:
         return effort
     return visitor.text(effort, "effort")
 
 
-def _tool(tool: Tool | Opaque, place: str, visitor: Visitor) -> Tool | Opaque:
-    change = _at(visitor, place)
+def _tool(tool: Tool | Opaque, path: str, visitor: Visitor) -> Tool | Opaque:
+    change = _at(visitor, path)
     if isinstance(tool, Opaque):
         return replace(tool, data=walk_json(tool.data, change))
-    visitor.name(tool.name, f"{place}.name")
+    visitor.name(tool.name, f"{path}.name")
     return replace(
         tool,
         description=change(tool.description),
-        parameters=_extra(tool.parameters, place, visitor),
-        extra=_extra(tool.extra, place, visitor),
+        parameters=_extra(tool.parameters, path, visitor),
+        extra=_extra(tool.extra, path, visitor),
     )
 
 
@@ -270,9 +270,9 @@ def _output(output: OutputFormat | None, visitor: Visitor) -> OutputFormat | Non
     return replace(output, schema=schema, description=description)
 
 
-def _extra(extra: Extra, place: str, visitor: Visitor) -> Extra:
-    return walk_json(dict(extra), _at(visitor, f"{place}.extra")) if extra else extra
+def _extra(extra: Extra, path: str, visitor: Visitor) -> Extra:
+    return walk_json(dict(extra), _at(visitor, f"{path}.extra")) if extra else extra
 
 
-def _at(visitor: Visitor, place: str) -> JsonChange:
-    return lambda text: visitor.text(text, place)
+def _at(visitor: Visitor, path: str) -> JsonChange:
+    return lambda text: visitor.text(text, path)

@@ -1,4 +1,4 @@
-"""Scans streams, with the same findings as in complete texts, wherever the chunks are split."""
+"""Scans streams incrementally. Findings do not depend on chunk boundaries."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ class Scanner:
         if self.blocked is not None:
             return ""
         self._held += text
-        whole = self._before + self._held
-        if _is_innocent(whole, self._detectors):
-            shown, self._held, self._before = self._held, "", whole[-_CONTEXT:]
-            return shown
+        window = self._before + self._held
+        if _is_innocent(window, self._detectors):
+            output, self._held, self._before = self._held, "", window[-_CONTEXT:]
+            return output
         return self._shown(_cut(self._held, self._detectors))
 
     def end(self) -> str:
@@ -53,16 +53,16 @@ class Scanner:
         return self._shown(len(self._held))
 
     def _shown(self, cut: int) -> str:
-        whole, skip = self._before + self._held, len(self._before)
-        findings = [f for f in find_in(self._detectors, whole) if f.start >= skip]
+        window, skip = self._before + self._held, len(self._before)
+        findings = [f for f in find_in(self._detectors, window) if f.start >= skip]
         for finding in findings:
             if finding.start < cut + skip < finding.end:
                 cut = finding.start - skip
         complete = [f for f in findings if f.end <= cut + skip]
-        shown = self._replaced(whole[: cut + skip], complete)[skip:]
-        self._before = whole[: cut + skip][-_CONTEXT:]
+        output = self._replaced(window[: cut + skip], complete)[skip:]
+        self._before = window[: cut + skip][-_CONTEXT:]
         self._held = "" if self.blocked else self._held[cut:]
-        return shown
+        return output
 
     def _replaced(self, text: str, findings: list[Finding]) -> str:
         parts, end = [], 0
@@ -78,7 +78,7 @@ class Scanner:
 
 
 def _is_innocent(text: str, detectors: Sequence[Detector]) -> bool:
-    """Whether a text has no findings, as is usual."""
+    """Quickly checks for the common case of text with no possible findings."""
     if "\\" in text or not text.isascii():
         return False
     for detector in detectors:  # noqa: SIM110 - a generator costs more than most detectors
@@ -88,9 +88,9 @@ def _is_innocent(text: str, detectors: Sequence[Detector]) -> bool:
 
 
 def _cut(text: str, detectors: Sequence[Detector]) -> int:
-    """The length of the beginning that cannot become part of a finding any more."""
+    """Returns the length of the prefix that later text cannot turn into a finding."""
     half = _HALF_ESCAPE.search(text)
     text = text[: half.start()] if half else text
-    clear = plain(text)
-    open_from = min((d.open_from(clear) for d in detectors), default=len(clear))
-    return open_from if clear is text else places_in(text)[open_from]
+    normalized = plain(text)
+    open_from = min((d.open_from(normalized) for d in detectors), default=len(normalized))
+    return open_from if normalized is text else places_in(text)[open_from]

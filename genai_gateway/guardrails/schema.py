@@ -1,4 +1,4 @@
-"""Validates answers against the JSON schema of their request."""
+"""Validates responses against the JSON schema in their request."""
 
 from __future__ import annotations
 
@@ -33,16 +33,18 @@ _steps = _Steps()
 
 
 def _bounded(keyword: str) -> Any:
-    """A keyword for references that stops when no steps are left."""
+    """Wraps a reference keyword's validator to limit the number of references followed."""
     follow = Draft202012Validator.VALIDATORS[keyword]
 
-    def followed(validator: Any, reference: Any, instance: Any, schema: Any) -> Iterator[Any]:
+    def follow_with_limit(
+        validator: Any, reference: Any, instance: Any, schema: Any
+    ) -> Iterator[Any]:
         _steps.left -= 1
         if _steps.left < 0:
             raise RecursionError
         yield from follow(validator, reference, instance, schema) or ()
 
-    return followed
+    return follow_with_limit
 
 
 _Validator = validators.extend(
@@ -58,7 +60,7 @@ class SchemaCheck:
             Draft202012Validator.check_schema(schema)
         except SchemaError as error:
             raise BadRequest(
-                f"the schema for the answer is not a JSON schema: {error.message[:200]}",
+                f"the response schema is not a JSON schema: {error.message[:200]}",
                 "Correct the schema.",
                 "response_format",
             ) from None
@@ -77,7 +79,7 @@ class SchemaCheck:
         return cls(without_patterns(dict(request.output.schema)))
 
     def answer(self, answer: Answer) -> Answer:
-        """The answer, if it conforms to the schema. Raises Blocked."""
+        """Validates a complete response and returns it. Raises Blocked."""
         for choice in answer.choices:
             if choice.stop == "stop":
                 self._check("".join(p.text for p in choice.parts if isinstance(p, Text)))
@@ -91,7 +93,7 @@ class SchemaCheck:
             self._check("".join(self._words.get(event.choice, [])))
 
     def keeps(self, text: str) -> bool:
-        """Whether a text is JSON that conforms to the schema."""
+        """Checks whether a string is JSON that conforms to the schema."""
         try:
             self._check(text)
         except Blocked:
@@ -103,31 +105,31 @@ class SchemaCheck:
         try:
             self._validator.validate(orjson.loads(text))
         except orjson.JSONDecodeError:
-            raise Blocked("the model's answer is not JSON", _HINT) from None
+            raise Blocked("the model's response is not JSON", _HINT) from None
         except ValidationError as error:
-            place = "/".join(map(str, error.absolute_path)) or "the top level"
+            path = "/".join(map(str, error.absolute_path)) or "the top level"
             raise Blocked(
-                f"the model's answer violates the schema at {place} ({error.validator})",
+                f"the model's response violates the schema at {path} ({error.validator})",
                 _HINT,
             ) from None
         except (Unresolvable, RecursionError):
             raise BadRequest(
-                "the schema for the answer refers to another document, or too often to itself",
+                "the response schema refers to another document, or too often to itself",
                 "Put referenced schemas under $defs.",
                 "response_format",
             ) from None
 
 
 def without_patterns(schema: Any) -> Any:
-    """A schema without regular expressions, at any depth, because references may point there."""
+    """Removes regular expressions at every depth of a schema, as references can point anywhere."""
     if isinstance(schema, list):
         return [without_patterns(item) for item in schema]
     if not isinstance(schema, dict):
         return schema
-    out = {"unevaluatedProperties", *(_OTHERS if "patternProperties" in schema else ())}
+    excluded = {"unevaluatedProperties", *(_OTHERS if "patternProperties" in schema else ())}
     # A property may be called "pattern" too, but then its value is a schema, not a string.
     return {
         name: without_patterns(value)
         for name, value in schema.items()
-        if name not in out and not (name == "pattern" and isinstance(value, str))
+        if name not in excluded and not (name == "pattern" and isinstance(value, str))
     }

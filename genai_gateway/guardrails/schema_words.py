@@ -1,7 +1,7 @@
-"""The words of the providers' schemas that guardrails leave as they are, each in its own place.
+"""Provider schema keywords that guardrails skip when they appear in their expected fields.
 
-In requests this list is closed: whatever is not in it is scanned like any other text. A word is
-here only if the surfaces read it; what they do not know, they hand to the guardrails as data.
+For requests this is an allowlist: everything else is scanned as text. It contains only keywords
+that the surfaces parse.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ REQUEST_NAMES = frozenset(_REQUEST_NAMES.split())
 MEDIA_FIELDS = frozenset({"data", "file_data", "image_url", "url"})
 # Known fields, on both sides, whose values are data throughout.
 DATA_FIELDS = frozenset({"input_schema", "metadata", "parameters", "schema"})
-# What the model wrote for a tool: names in it are data.
+# Tool arguments written by the model. Their keys are scanned too.
 ARGUMENTS = frozenset({"arguments", "input", "args"})
 # The fields of answers whose values clients need back as they were.
 ANSWER_NAMES = frozenset(_ANSWER_NAMES.split())

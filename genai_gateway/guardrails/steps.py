@@ -1,4 +1,4 @@
-"""Applies the steps of a policy to complete and to streamed texts."""
+"""Applies a policy's steps to complete and streamed text."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _HINTS = {
     "phrases": "Avoid this subject, which the operator has blocked.",
     "topics": "Avoid this subject, which the operator has blocked.",
 }
-# The places that steps on whole texts scan. Prompts and retrieval can bring injections into the
+# The fields that whole-text steps scan. Prompts and retrieval can bring injections into the
 # instructions too. Topics are allowed there, because operators may have to mention them.
 _SCANNED = {
     "injection": ("messages", "input", "instructions"),
@@ -48,19 +48,19 @@ Find = Callable[[str], list[Finding]]
 class Remembered:
     """Caches the findings in each text, because every turn sends the whole conversation again.
 
-    It stores digests, never texts. Texts shorter than ``least`` characters are not cached. Two
+    It stores digests, never the text. Strings shorter than ``min_length`` are not cached. Two
     threads may scan the same text at the same time.
     """
 
-    def __init__(self, find: Find, most: int = 4_096, least: int = 0) -> None:
+    def __init__(self, find: Find, most: int = 4_096, min_length: int = 0) -> None:
         self._find = find
-        self._least = least
+        self._least = min_length
         self._most = most
         self._findings: OrderedDict[bytes, list[Finding]] = OrderedDict()
         self._lock = threading.Lock()
 
     def __call__(self, text: str) -> list[Finding]:
-        """The findings in a text."""
+        """Returns the findings in ``text``, from the cache if possible."""
         if len(text) < self._least:
             return self._find(text)
         digest = blake2b(text.encode("utf-8", "surrogatepass"), digest_size=16).digest()
@@ -78,7 +78,7 @@ class Remembered:
 
 @dataclass(frozen=True, slots=True)
 class ReadyStep:
-    """A step that is ready to scan. One without a ``detector`` judges texts as a whole."""
+    """A compiled policy step. Without a ``detector``, it classifies the text as a whole."""
 
     step: Step
     find: Find
@@ -92,28 +92,28 @@ class ReadyStep:
             return cls(step, Remembered(partial(_judge, topic_of)))
         if step.kind == "injection":
             judge = partial(_judge, partial(_injection, threshold=step.threshold))
-            return cls(step, Remembered(judge, least=_SHORT))
+            return cls(step, Remembered(judge, min_length=_SHORT))
         detector = _detector(step)
-        least = 0 if step.kind == "entities" else _SHORT
-        return cls(step, Remembered(partial(find_in, (detector,)), least=least), detector)
+        min_length = 0 if step.kind == "entities" else _SHORT
+        return cls(step, Remembered(partial(find_in, (detector,)), min_length=min_length), detector)
 
     @property
     def slow(self) -> bool:
-        """Whether it runs a model, which would block the event loop."""
+        """Whether the step runs a model, which would block the event loop."""
         return self.step.kind in ("entities", "topics")
 
     @property
     def proves(self) -> bool:
-        """Whether a finding is certain regardless of its context.
+        """Whether the step's findings are reliable regardless of context.
 
-        Only such findings are refused in ids, and across two parts of a message: what looks like a
-        person's name there may be none.
+        Only such findings are blocked in IDs and across message parts, where an apparent person
+        name may be a false positive.
         """
         return self.detector is not None and self.step.acts and self.step.kind != "entities"
 
 
 def _judge(kind_of: Callable[[str], str], text: str) -> list[Finding]:
-    """A finding that is the whole text, if it has a kind."""
+    """Returns a finding that spans the whole text if ``kind_of`` assigns it a kind."""
     kind = kind_of(text)
     return [Finding(kind, 0, len(text))] if kind else []
 
@@ -132,7 +132,7 @@ def _detector(step: Step) -> Detector:
 
 @dataclass(slots=True)
 class Report:
-    """What the steps found in one exchange, for the audit log and metrics, without any text."""
+    """Finding counts for one exchange, for the audit log and metrics. Contains no scanned text."""
 
     policy: str
     texts: int = 0
@@ -145,7 +145,7 @@ class Report:
         self.findings[side, step.kind, kind, step.action] += 1
 
     def data(self) -> dict[str, object]:
-        """As JSON."""
+        """Returns the report as a JSON-serializable dict."""
         return {
             "policy": self.policy,
             "texts": self.texts,
@@ -205,22 +205,22 @@ class InputVisitor(Visitor):
                 "Send text, or use a model whose policy has unread: pass.",
             )
 
-    def _apply(self, ready: ReadyStep, text: str, place: str) -> str:
+    def _apply(self, ready: ReadyStep, text: str, path: str) -> str:
         step, findings = ready.step, ready.find(text)
         if not findings:
             return text
         for finding in findings:
             self._report.note("input", step, finding.kind)
         if step.action == "refuse":
-            raise _refusal(self._guard.policy, step, findings[0].kind, place)
+            raise _refusal(self._guard.policy, step, findings[0].kind, path)
         if step.action == "flag":
             return text
         return replace_found(text, findings, lambda f, value: self._vault.hide(f.kind, value))
 
-    def _refuse_any(self, step: Step, findings: Iterable[Finding], place: str) -> None:
+    def _refuse_any(self, step: Step, findings: Iterable[Finding], path: str) -> None:
         for finding in findings:
             self._report.note("input", step, finding.kind)
-            raise _refusal(self._guard.policy, step, finding.kind, place)
+            raise _refusal(self._guard.policy, step, finding.kind, path)
 
 
 class OutputVisitor(Visitor):
@@ -241,7 +241,7 @@ class OutputVisitor(Visitor):
         return self._vault.restore(text)
 
     def name(self, text: str, place: str) -> str:
-        """The client's own name, without a scan: no step may change it."""
+        """Restores placeholders in an identifier without scanning it."""
         return self._vault.restore(text)
 
     def seam(self, before: str, after: str, place: str) -> None:
@@ -265,17 +265,17 @@ class StreamFilter:
         self.failure: GatewayError | None = None
 
     def of(self, events: list[Event]) -> list[Event]:
-        """The events to send for these; text that is held back comes with later ones."""
+        """Filters a batch of events. Buffered text is returned with a later batch."""
         raise NotImplementedError
 
     def _open(self, key: tuple[Any, ...], json: bool) -> Channel:
-        """A new channel, for the first piece of a text."""
+        """Creates and registers the channel for a new text field."""
         channel = self._channels[key] = Channel(self._guard, self._vault, self._report, json)
         return channel
 
 
 class Channel:
-    """Filters one channel of a streamed answer.
+    """Filters one channel of a streamed response.
 
     It scans the model's own text, and then restores the values of placeholders. If a step refuses,
     ``blocked`` is the error: what ``feed`` or ``end`` returned may still be sent, but nothing more.
@@ -311,10 +311,10 @@ class Channel:
         return text
 
 
-def _refusal(policy: Policy, step: Step, kind: str, place: str) -> Blocked:
-    """The error of a step that refuses, which names the kind and the place, never the text."""
+def _refusal(policy: Policy, step: Step, kind: str, path: str) -> Blocked:
+    """Builds a Blocked error with the finding's kind and path, but never its text."""
     return Blocked(
-        f"the policy {policy.label} refuses {kind} ({step.kind}) in {place}", _HINTS[step.kind]
+        f"the policy {policy.label} refuses {kind} ({step.kind}) in {path}", _HINTS[step.kind]
     )
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 DEFAULT_THRESHOLD = 0.35
 _PIECE = 800
-"""Characters, because the model reads only the first 256 tokens."""
+"""The chunk size in characters. The model reads only 256 tokens at a time."""
 
 
 class TopicJudge:
@@ -30,7 +30,7 @@ class TopicJudge:
         ]
 
     def __call__(self, text: str) -> str:
-        """The topic, or an empty string."""
+        """Returns the closest topic, or an empty string if none reaches the threshold."""
         best, closest = self._threshold, ""
         for piece in _pieces(text):
             vector = self._model.embed(self._model.tokens(piece))
@@ -42,6 +42,6 @@ class TopicJudge:
 
 
 def _pieces(text: str) -> Iterator[str]:
-    """The whole text in overlapping pieces, so that the end of a long one is scanned too."""
+    """Splits text into overlapping chunks, so that long input is scanned in full."""
     for start in range(0, max(len(text) - _PIECE // 4, 1), _PIECE * 3 // 4):
         yield text[start : start + _PIECE]

@@ -1,4 +1,4 @@
-"""A replica's side of the ledger: blocks in memory, so that most requests need no call to it."""
+"""Holds quota blocks in a replica's memory, so that most requests need no ledger call."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _log = logging.getLogger("tondo.llm")
 
 @dataclass(slots=True)
 class _Block:
-    """What is left of an account's blocks; negative if overspent, until that is reported."""
+    """An account's remaining local quota. Negative while overspending is still unreported."""
 
     left: int = 0
     used: int = 0
@@ -117,7 +117,7 @@ class Allowance:
         await self.flush()
 
     def _covering(self, held: list[tuple[Meter, int, int]]) -> list[_Block] | None:
-        """The blocks that cover the amounts; None if one of them has too little."""
+        """Returns the blocks that cover the amounts, or None if any block is insufficient."""
         blocks = []
         for meter, window, need in held:
             block = self._block(meter, window)
@@ -132,31 +132,31 @@ class Allowance:
             for meter, window, need in held
             if self._block(meter, window).lacks(need)
         ]
-        asks = [
-            Ask(meter, window, lack, max(lack, _want(meter, need)))
+        requests = [
+            Ask(meter, window, shortfall, max(shortfall, _want(meter, need)))
             for meter, window, need in lacking
-            for lack in [need - self._block(meter, window).left]
+            for shortfall in [need - self._block(meter, window).left]
         ]
-        if not asks:
+        if not requests:
             return
         # If the client disconnects meanwhile, what the ledger granted is kept.
-        grants = await asyncio.shield(self._granted(asks, now))
+        grants = await asyncio.shield(self._granted(requests, now))
         if grants is None:
             raise Unavailable("the ledger cannot be reached", "Try again shortly.")
         for (meter, window, need), grant in zip(lacking, grants, strict=True):
             if not grant.amount:
                 raise refusal(meter, need, self._block(meter, window).left + grant.left, now)
 
-    async def _granted(self, asks: list[Ask], now: int) -> list[Grant] | None:
-        """Adds what the ledger grants to the blocks; None if it cannot be reached."""
+    async def _granted(self, requests: list[Ask], now: int) -> list[Grant] | None:
+        """Requests grants and adds them to the blocks. Returns None if the ledger is down."""
         try:
-            grants = await self._ledger.grant(self._replica, asks)
+            grants = await self._ledger.grant(self._replica, requests)
         except Exception as error:
             # The details are for the operator, not for the client.
             _log.error("the ledger cannot be reached: %s", error)
             return None
-        for ask, grant in zip(asks, grants, strict=True):
-            block = self._block(ask.meter, ask.window)
+        for request, grant in zip(requests, grants, strict=True):
+            block = self._block(request.meter, request.window)
             block.left += grant.amount
             block.used = now
         return grants
@@ -177,16 +177,16 @@ class Allowance:
         if quiet and not (self._spent or returned or fresh or self._closed):
             return None
         self._number += 1
-        beyond = self._owed()
+        overspend = self._owed()
         spent = [Line(*key, amount) for key, amount in self._spent.items()]
-        batch = Batch(self._number, spent, returned, fresh, self._closed, beyond)
+        batch = Batch(self._number, spent, returned, fresh, self._closed, overspend)
         self._spent, self._closed = Counter(), []
         # A reservation is reported once; the end of its request is reported in ``closed``.
         self._opened = {}
         return batch
 
     def _owed(self) -> list[Line]:
-        """What was spent without a block to cover it, removed from what was spent from blocks."""
+        """Returns the spending that no block covered, and removes it from the block totals."""
         owed: list[Line] = []
         for key, block in self._blocks.items():
             if block.left < 0:
@@ -196,7 +196,7 @@ class Allowance:
         return owed
 
     def _idle(self, now: int) -> list[Line]:
-        """Empties the blocks that were not used lately, and returns what was left in them."""
+        """Empties idle blocks and returns their unused amounts."""
         returned: list[Line] = []
         for key, block in list(self._blocks.items()):
             if now - block.used > _IDLE and block.left > 0:
@@ -230,7 +230,7 @@ def refusal(meter: Meter, need: int, left: int, now: int) -> GatewayError:
 
 
 def _want(meter: Meter, need: int) -> int:
-    """The size of the next block: enough for some requests, but a small part of the limit."""
+    """Returns the next block size: enough for several requests, but a fraction of the limit."""
     if meter.unit == "usd":
         return max(need, min(meter.limit // 50, 16 * need))
     return max(need, meter.limit // 10)

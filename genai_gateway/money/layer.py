@@ -39,7 +39,7 @@ PriceOf = Callable[[str, str], Price | None]
 _T = TypeVar("_T")
 _Computed = TypeVar("_Computed", EmbeddingAnswer, RerankAnswer)
 _NO_LIMITS, EACH = ProjectLimits(), "*"
-"""``EACH`` has the limits of each project that has none of its own."""
+"""The ``*`` entry holds the default limits for projects that set none."""
 _BYTES_PER_TOKEN = 4
 _NOTHING: Mapping[Unit, int] = {"usd": 0, "requests": 0, "tokens": 0}
 
@@ -124,7 +124,7 @@ class Metered:
         return self._allowance.settle(reservation, spent)
 
     def _needs_of(self, exchange: Exchange) -> dict[Meter, int]:
-        """The maximum cost of an exchange. Under limits, its answer gets a maximum length."""
+        """Returns the amounts to reserve, setting a default ``max_tokens`` if limits apply."""
         request, meters = exchange.request, self._meters_of(exchange.caller)
         if meters and request.max_tokens is None:
             bound = exchange.route.max_output_tokens
@@ -134,8 +134,8 @@ class Metered:
     def _meters_of(self, caller: Caller) -> tuple[Meter, ...]:
         meters = self._meters.get(caller)
         if meters is None:
-            usual = self._projects.get(EACH, _NO_LIMITS)
-            project = self._projects.get(caller.project, usual)
+            defaults = self._projects.get(EACH, _NO_LIMITS)
+            project = self._projects.get(caller.project, defaults)
             limited = _meters(f"key {caller.key}", caller.limits)
             limited += _meters(f"project {caller.project}", project)
             if caller.user and project.user_usd_per_month:
@@ -149,11 +149,11 @@ class Metered:
     ) -> dict[Meter, int]:
         if not meters:
             return {}
-        most_in = most_tokens(request, _window(route))
-        most_out = _most_written(request)
-        amounts: dict[Unit, int] = {"requests": 1, "tokens": most_in + most_out, "usd": 0}
+        max_input = most_tokens(request, _window(route))
+        max_output = _most_written(request)
+        amounts: dict[Unit, int] = {"requests": 1, "tokens": max_input + max_output, "usd": 0}
         if any(meter.unit == "usd" for meter in meters):
-            amounts["usd"] = max(price.most(most_in, most_out) for price in self._prices(route))
+            amounts["usd"] = max(price.most(max_input, max_output) for price in self._prices(route))
         return {meter: amounts[meter.unit] for meter in meters}
 
     def _prices(self, route: Route) -> list[Price]:
@@ -191,7 +191,7 @@ class _Bill:
         return self._embedding or self._exchange.request
 
     async def charge_failures(self, reply: Awaitable[_T]) -> _T:
-        """Awaits the reply, and charges for one that never comes."""
+        """Awaits the reply, and settles the bill if the call fails or is canceled."""
         try:
             return await reply
         except asyncio.CancelledError:
@@ -203,9 +203,9 @@ class _Bill:
             raise
 
     def _settle(self, usage: Usage) -> None:
-        """Charges for a usage; a cached answer costs nothing.
+        """Charges for usage. Cache hits are free.
 
-        Targets that gave no answer cost what they reported, or at least the input.
+        Failed targets are charged for their reported usage, or else for the estimated input.
         """
         exchange, cost = self._exchange, self._metered.cost
         if exchange.cache == "hit":
@@ -226,20 +226,20 @@ class _Bill:
         The estimate counts the ``characters`` of the answer. ``early`` usage was reported
         before the answer was written.
         """
-        exchange, least = self._exchange, -(-characters // _BYTES_PER_TOKEN)
+        exchange, min_output = self._exchange, -(-characters // _BYTES_PER_TOKEN)
         if exchange.request.max_tokens:
-            least = min(least, _most_written(exchange.request))
+            min_output = min(min_output, _most_written(exchange.request))
         if usage is None or not usage.total:
-            exchange.estimated, usage = True, Usage(estimated_tokens(self._request), least)
-        elif usage.output < least and (early or usage.output <= 1):
-            exchange.estimated, usage = True, replace(usage, output=least)
+            exchange.estimated, usage = True, Usage(estimated_tokens(self._request), min_output)
+        elif usage.output < min_output and (early or usage.output <= 1):
+            exchange.estimated, usage = True, replace(usage, output=min_output)
         self._settle(usage)
 
     def _settle_failed(self) -> None:
-        """Charges for an exchange that failed.
+        """Charges for a failed exchange.
 
-        An answer that a guardrail refused costs the same. The last target that gave no answer
-        counts as the one that served.
+        A response blocked by a guardrail is charged in full. If no target responded, the last
+        billable target is recorded as the serving target.
         """
         exchange = self._exchange
         if exchange.served is None and exchange.unpaid:
@@ -256,12 +256,12 @@ class _Bill:
             self._settle(Usage())
             return
         exchange.served, exchange.estimated = exchange.served or exchange.route.targets[0], True
-        most_in = most_tokens(request, _window(exchange.route))
-        self._settle(Usage(most_in, _most_written(request)))
+        max_input = most_tokens(request, _window(exchange.route))
+        self._settle(Usage(max_input, _most_written(request)))
 
 
 async def _billed(stream: Stream, bill: _Bill) -> Stream:
-    """The stream; when it ends, for whatever reason, what was sent of it is charged."""
+    """Forwards a stream and charges for its output when it ends, even on failure."""
     usage: Usage | None = None
     characters, early = 0, False
     try:

@@ -1,4 +1,4 @@
-"""The port to the ledger, which tracks how much of every limit is left.
+"""The interface of the ledger, which tracks the remaining quota for every limit.
 
 Amounts are integers: nano-dollars, requests or tokens. The ledger grants *blocks* to replicas. A
 replica spends its blocks without further calls, and reports what it spent. A block counts as used
@@ -27,7 +27,7 @@ _DAY = 86_400 * SECOND
 
 @lru_cache(maxsize=64)
 def _month_of(day: int) -> int:
-    """The start of the month (UTC µs) of a day since 1970; each request needs it several times."""
+    """Returns the start of the month (UTC µs) that contains a day, counted from 1970."""
     moment = datetime.fromtimestamp(day * 86_400, UTC)
     return round(datetime(moment.year, moment.month, 1, tzinfo=UTC).timestamp()) * SECOND
 
@@ -47,7 +47,7 @@ class Meter:
         return _month_of(now // _DAY)
 
     def window_end(self, now: int) -> int:
-        """The end of that window."""
+        """Returns the end of the window that contains ``now`` (UTC µs)."""
         start = self.window(now)
         if self.unit != "usd":
             return start + MINUTE

@@ -1,4 +1,4 @@
-"""Looks up prices: the operator's, or what providers publish (package ``genai-prices``)."""
+"""Looks up configured prices, falling back to the ``genai-prices`` package."""
 
 from __future__ import annotations
 
@@ -25,11 +25,10 @@ _FIELDS = {
 
 
 class PriceTable:
-    """The operator's prices, and the published ones for all other models.
+    """Model prices from the configuration, with published prices as a fallback.
 
-    The operator's are by ``provider/model`` or by ``provider``. Published ones are for providers
-    with a public base URL: a private server has none, even if its model has the name of a public
-    one.
+    Configured prices are keyed by ``provider/model`` or ``provider``. Published prices apply only
+    to public base URLs, even if a private server uses a public model's name.
     """
 
     def __init__(self, prices: Mapping[str, Price], base_urls: Mapping[str, str]) -> None:
@@ -47,7 +46,7 @@ class PriceTable:
 
 
 def _published(base_url: str, model: str) -> Price | None:
-    """The price at a base URL; None if input or output have no price."""
+    """Returns a model's published price, or None if its input or output price is unknown."""
     if not base_url:
         return None
     try:
@@ -64,7 +63,7 @@ def _published(base_url: str, model: str) -> Price | None:
 
 
 def _price_at(tokens: int, by_kind: Mapping[str, Any], prices: Any) -> Price:
-    """The price for an input of so many tokens."""
+    """Returns the price tier that applies to ``tokens`` input tokens."""
     numbers = {
         name: nano(_value(value, tokens)) for name, value in by_kind.items() if value is not None
     }

@@ -17,7 +17,7 @@ USD = 1_000_000_000
 _log = logging.getLogger("tondo.gateway")
 _MILLION = 1_000_000
 _BASE = {"input", "output", "cached", "cache_written"}
-# Counts that some models price apart, and the count that includes them.
+# Token types that some models price separately, mapped to the base type that includes them.
 _DEAR = {
     "cache_written_long": "cache_written",
     "audio_input": "input",
@@ -32,7 +32,7 @@ class Price:
     """Nano-dollars per token of each kind, and per request. Reasoning counts as output.
 
     ``above`` has the prices for longer inputs: pairs of a number of input tokens, ascending, and
-    the price above it. ``surcharges`` are for counts in a usage that few models price apart.
+    the price above it. ``surcharges`` are for usage that some models price separately.
     """
 
     input: int = 0
@@ -60,15 +60,17 @@ class Price:
         )
 
     def most(self, input_tokens: int, output_tokens: int) -> int:
-        """The maximum cost of a turn with at most these numbers of tokens."""
-        more = dict(self.surcharges)
-        fresh = self.input + more.get("audio_input", 0)
-        stored = self.cache_written + more.get("cache_written_long", 0)
-        highest = max(self.input, self.cached, self.cache_written, fresh, stored)
-        written = self.output + max(0, more.get("audio_output", 0), more.get("image_output", 0))
-        here = input_tokens * highest + output_tokens * written + self.request
+        """Returns the maximum cost, in nano-dollars, of a turn within these token limits."""
+        extra = dict(self.surcharges)
+        fresh = self.input + extra.get("audio_input", 0)
+        cache_write = self.cache_written + extra.get("cache_written_long", 0)
+        highest = max(self.input, self.cached, self.cache_written, fresh, cache_write)
+        output_price = self.output + max(
+            0, extra.get("audio_output", 0), extra.get("image_output", 0)
+        )
+        cost = input_tokens * highest + output_tokens * output_price + self.request
         higher = (p.most(input_tokens, output_tokens) for n, p in self.above if input_tokens > n)
-        return max([here, *higher])
+        return max([cost, *higher])
 
 
 def read_price(fields: Fields) -> Price:
@@ -88,19 +90,19 @@ def read_price(fields: Fields) -> Price:
 
 
 def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Price:
-    """A price from nano-dollars by kind of token; a kind without one costs as much as its base."""
+    """Builds a Price from nano-dollars per token type. Missing types use their base price."""
     fresh = prices["input"]
-    all_ = {"cached": fresh, "cache_written": fresh, **prices}
-    more = {name: all_[name] - all_[base] for name, base in _DEAR.items() if name in all_}
-    if "audio_cached" in more:
+    rates = {"cached": fresh, "cache_written": fresh, **prices}
+    extra = {name: rates[name] - rates[base] for name, base in _DEAR.items() if name in rates}
+    if "audio_cached" in extra:
         # Cached audio is part of both counts.
-        more["audio_cached"] -= more.get("audio_input", 0)
-    surcharges = {**more, "searches": search}
+        extra["audio_cached"] -= extra.get("audio_input", 0)
+    surcharges = {**extra, "searches": search}
     return Price(
         fresh,
-        all_["output"],
-        all_["cached"],
-        all_["cache_written"],
+        rates["output"],
+        rates["cached"],
+        rates["cache_written"],
         request,
         surcharges=tuple((name, amount) for name, amount in surcharges.items() if amount),
     )

@@ -196,15 +196,15 @@ class RedisPlace:
 class RedisLedger(Ledger):
     """A ledger in Redis. Without a clock it uses Redis's time, which is the same for all nodes."""
 
-    def __init__(self, place: RedisPlace, clock: Clock | None = None) -> None:
+    def __init__(self, config: RedisPlace, clock: Clock | None = None) -> None:
         self._clock = clock
-        self._place = place
-        self._client = _client(redis.asyncio.Redis, place)
+        self._place = config
+        self._client = _client(redis.asyncio.Redis, config)
         self._cluster: Any = None
         self._is_detected = False
         self._script: Any = self._client.register_script(_SCRIPT)
         # The braces put all keys on the same node of a Redis cluster.
-        self._base = f"{{{place.prefix}:llm}}:"
+        self._base = f"{{{config.prefix}:llm}}:"
 
     async def close(self) -> None:
         """Closes the connections."""
@@ -236,9 +236,9 @@ class RedisLedger(Ledger):
         newest = {(balance.account, balance.unit): balance for balance in balances}
         return list(newest.values())
 
-    async def _run(self, what: str, replica: str, payload: object) -> Any:
+    async def _run(self, operation: str, replica: str, payload: object) -> Any:
         now = 0 if self._clock is None else self._clock.now()
-        arguments = [what, now, replica, json.dumps(payload)]
+        arguments = [operation, now, replica, json.dumps(payload)]
         try:
             if not self._is_detected:
                 await self._detect_cluster()
@@ -248,7 +248,7 @@ class RedisLedger(Ledger):
         except (RedisError, RedisClusterException) as error:
             raise Unavailable(
                 f"the ledger's Redis cannot be reached: {error}",
-                "Check that it runs and is the primary.",
+                "Check that Redis is running and is the primary.",
             ) from None
 
     async def _detect_cluster(self) -> None:
@@ -260,15 +260,15 @@ class RedisLedger(Ledger):
         self._is_detected = True
 
 
-def _client(kind: Any, place: RedisPlace) -> Any:
+def _client(kind: Any, config: RedisPlace) -> Any:
     try:
-        file = place.password_file
+        file = config.password_file
         password = Path(file).read_text().strip() if file else None
         return kind.from_url(
-            place.url,
+            config.url,
             password=password,
-            socket_timeout=place.deadline_s,
-            socket_connect_timeout=place.deadline_s,
+            socket_timeout=config.deadline_s,
+            socket_connect_timeout=config.deadline_s,
             # Safe to retry after a lost connection: a repeated grant only stays held, and a
             # repeated report changes nothing.
             retry=Retry(NoBackoff(), 1, supported_errors=(Lost,)),

@@ -88,16 +88,16 @@ class SqliteLedger(Ledger):
         )
         return [Balance(*row) for row in rows]
 
-    def _grant(self, replica: str, ask: Ask) -> Grant:
-        meter = ask.meter
-        key = (meter.account, meter.unit, ask.window)
+    def _grant(self, replica: str, request: Ask) -> Grant:
+        meter = request.meter
+        key = (meter.account, meter.unit, request.window)
         self._db.execute(
             "INSERT INTO account VALUES (?, ?, ?, ?, 0)"
             " ON CONFLICT DO UPDATE SET bound = excluded.bound",
             (*key, meter.limit),
         )
         left = meter.limit - self._used(key)
-        amount = min(ask.want, left) if left >= ask.need else 0
+        amount = min(request.want, left) if left >= request.need else 0
         if amount > 0:
             self._give(replica, Line(*key, amount))
         return Grant(max(amount, 0), left - max(amount, 0))
@@ -144,14 +144,14 @@ class SqliteLedger(Ledger):
 
     def _close_request(self, replica: str, request: str, now: int) -> None:
         """Closes a request, and refunds what an earlier attempt on a dead replica was charged."""
-        mine = (replica, request)
-        self._db.execute("DELETE FROM open WHERE replica = ? AND request = ?", mine)
+        key = (replica, request)
+        self._db.execute("DELETE FROM open WHERE replica = ? AND request = ?", key)
         self._db.execute("INSERT OR REPLACE INTO closed VALUES (?, ?)", (request, now))
-        left = self._db.execute(
+        abandoned = self._db.execute(
             "SELECT replica, account, unit, window, amount FROM abandoned WHERE request = ?",
             (request,),
         ).fetchall()
-        for owner, *rest in left:
+        for owner, *rest in abandoned:
             line = Line(*rest)
             self._settle(line, -line.amount)
             # The replica was not dead after all: it gets its block back.
@@ -161,7 +161,7 @@ class SqliteLedger(Ledger):
 
     def _expire(self, now: int) -> None:
         """Charges the open requests of dead replicas their reservation, and deletes old rows."""
-        gone = [
+        dead_replicas = [
             name
             for (name,) in self._db.execute(
                 # Only those with open requests: the table keeps every replica that ever ran.
@@ -169,7 +169,7 @@ class SqliteLedger(Ledger):
                 (now - LEASE,),
             )
         ]
-        for replica in gone:
+        for replica in dead_replicas:
             self._abandon(replica, now)
         for table in ("closed", "abandoned"):
             self._db.execute(f"DELETE FROM {table} WHERE at < ?", (now - _REMEMBERED,))

@@ -53,7 +53,7 @@ def text_of(part: Part) -> str:
 
 
 def most_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -> int:
-    """An upper bound for the tokens of the input: one per byte of text, and what media may take.
+    """Returns an upper bound on input tokens: one per byte of text, plus a bound for media.
 
     ``window`` is the largest context window of the targets, 0 if it is unknown.
     """
@@ -75,7 +75,7 @@ def most_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -> int
 
 
 def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "") -> int:
-    """An estimate of the tokens of the input, with a quarter of the upper bound for media.
+    """Estimates a request's input tokens, counting media at a quarter of their upper bound.
 
     The text of a chat is counted by ``tokenizer``, if that names one.
     """
@@ -88,7 +88,7 @@ def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "
 
 
 def estimated_words(request: ChatRequest, tokenizer: str = "") -> int:
-    """The same for the text alone, with four tokens for the frame of each message."""
+    """Estimates a request's text tokens, plus four tokens of overhead per message."""
     texts = [*map(text_of, _apart(request)[0]), *map(_tool_text, request.tools)]
     frames = 4 * len(request.messages)
     if not tokenizer:
@@ -99,17 +99,17 @@ def estimated_words(request: ChatRequest, tokenizer: str = "") -> int:
 
 @cache
 def open_tokenizer(name: str) -> Tokenizer:
-    """A tokenizer by its file or its model's name on Hugging Face. Raises ConfigurationError."""
+    """Loads a tokenizer by file path or Hugging Face model name. Raises ConfigurationError."""
     from tokenizers import Tokenizer
 
     try:
         load = Tokenizer.from_file if name.startswith("/") else Tokenizer.from_pretrained
         tokenizer = load(name)
-    except Exception as error:  # the library has no classes of its own
+    except Exception as error:  # the library raises plain Exception
         reason = str(error).partition("\n")[0]
         raise ConfigurationError(
             f"the tokenizer {name} cannot be loaded: {reason}",
-            "Give the absolute path of a tokenizer.json, or the name of a model on Hugging Face.",
+            "Use the absolute path of a tokenizer.json, or the name of a model on Hugging Face.",
         ) from None
     tokenizer.no_truncation()
     tokenizer.no_padding()
@@ -117,16 +117,16 @@ def open_tokenizer(name: str) -> Tokenizer:
 
 
 def likely_tokens(text: str) -> int:
-    """An estimate for a text: most words of Latin letters are one token, and other signs too.
+    """Estimates a string's tokens: 0.25 per ASCII letter or space, 0.8 per other character.
 
-    For JSON, a quarter of the bytes can be less than half of the tokens.
+    The usual rule of four bytes per token can undercount JSON by more than half.
     """
     others = len(_WORDS.sub("", text))
     return math.ceil((len(text) - others) / _LETTERS_PER_TOKEN + others * _TOKENS_PER_SIGN)
 
 
 def _apart(request: ChatRequest) -> tuple[list[Part], list[Media]]:
-    """The parts that are text, and the media."""
+    """Splits a request's parts into text and media."""
     words: list[Part] = []
     media: list[Media] = []
     for part in request.parts():
@@ -139,7 +139,7 @@ def _apart(request: ChatRequest) -> tuple[list[Part], list[Media]]:
 
 
 def _file_in(data: Json) -> Media | None:
-    """The image or document in a part of a single schema; None if it has no file."""
+    """Returns the image or document in a schema-specific part, or None if it has no file."""
     source = data.get("source") or data.get("file") or data
     if not isinstance(source, dict) or _FILE.isdisjoint(source):
         return None
@@ -147,14 +147,14 @@ def _file_in(data: Json) -> Media | None:
     file = source.get("file_data")
     file = file if isinstance(file, str) else ""
     fields = (*data.items(), *source.items())
-    beside = [field for field in fields if field[1] is not source and field[1] is not file]
-    return Media(kind, data=file, extra={"beside": beside})
+    others = [field for field in fields if field[1] is not source and field[1] is not file]
+    return Media(kind, data=file, extra={"beside": others})
 
 
 def _most_seen(media: Iterable[Media], window: int = 0) -> int:
     """An upper bound for the tokens of all media, at most the context window."""
-    most = sum(_most_of(medium, window) for medium in media)
-    return min(most, window) if window else most
+    total = sum(_most_of(medium, window) for medium in media)
+    return min(total, window) if window else total
 
 
 def _most_of(medium: Media, window: int) -> int:
@@ -163,12 +163,12 @@ def _most_of(medium: Media, window: int) -> int:
     Providers shrink images, but read documents whole: one token per four characters of base64. The
     length of a document given by URL or id is unknown, so it counts as a full context window.
     """
-    beside = len(medium.url) + (len(orjson.dumps(dict(medium.extra))) if medium.extra else 0)
+    overhead = len(medium.url) + (len(orjson.dumps(dict(medium.extra))) if medium.extra else 0)
     if medium.kind != "document":
-        return TOKENS_PER_MEDIUM + beside
+        return TOKENS_PER_MEDIUM + overhead
     if not medium.data:
-        return (window or TOKENS_PER_MEDIUM) + beside
-    return TOKENS_PER_MEDIUM + len(medium.data) // _BYTES_PER_TOKEN + beside
+        return (window or TOKENS_PER_MEDIUM) + overhead
+    return TOKENS_PER_MEDIUM + len(medium.data) // _BYTES_PER_TOKEN + overhead
 
 
 def _tool_text(tool: Tool | Opaque) -> str:

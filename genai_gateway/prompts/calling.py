@@ -54,27 +54,27 @@ class HttpFeatures:
     ) -> Mapping[str, Any]:
         """The values of a feature service by ``view__feature``; an unknown value is None.
 
-        Raises BadRequest for invalid keys, and Unavailable if the service does not answer.
+        Raises BadRequest for invalid keys, and Unavailable if the service does not respond.
         """
         url = f"{self._base_url}/v1/features/{quote(service, safe='')}"
         body = orjson.dumps({"entities": dict(entities), "request": dict(request)})
         try:
             async with asyncio.timeout(_LONGEST_S):
-                status, answer = await self._ask(url, body)
+                status, data = await self._ask(url, body)
         except (UpstreamFailed, TimeoutError, orjson.JSONDecodeError) as error:
             raise _unavailable(service, type(error).__name__) from None
         if status == 400:
             raise BadRequest(
-                f"the feature service {service} rejects the keys: {answer.get('detail', '')}",
+                f"the feature service {service} rejects the keys: {data.get('detail', '')}",
                 "Send its keys as variables.",
                 "prompt.variables",
             )
         if status != 200:
             raise _unavailable(service, f"status {status}")
         try:
-            values: Mapping[str, Any] = answer["rows"][0]["values"]
+            values: Mapping[str, Any] = data["rows"][0]["values"]
         except (KeyError, IndexError, TypeError):
-            raise _unavailable(service, "unexpected answer") from None
+            raise _unavailable(service, "unexpected response") from None
         return values
 
     async def _ask(self, url: str, body: bytes) -> tuple[int, Any]:
@@ -85,18 +85,18 @@ class HttpFeatures:
             response.close()
 
 
-def _unavailable(service: str, why: str) -> Unavailable:
+def _unavailable(service: str, reason: str) -> Unavailable:
     return Unavailable(
-        f"the features of {service} are unavailable ({why})",
+        f"the features of {service} are unavailable ({reason})",
         "Retry, or send the values as variables.",
     )
 
 
 @dataclass(frozen=True, slots=True)
 class Called:
-    """A request that begins with the messages of a prompt, and the prompt's name and version.
+    """A request expanded from a stored prompt, with the prompt's name and version.
 
-    ``complete`` returns the same with features; it is None if no features are missing.
+    ``complete`` returns the request with features filled in. It is None if none are missing.
     """
 
     request: ChatRequest
@@ -105,7 +105,7 @@ class Called:
 
 
 class StoredPrompts:
-    """Fills the prompts that requests call: with variables, features and defaults."""
+    """Renders stored prompts with variables, features and defaults."""
 
     def __init__(self, store: PromptStore, features: HttpFeatures | None = None) -> None:
         self._store = store
@@ -152,13 +152,13 @@ class StoredPrompts:
 
 
 def _values(template: PromptTemplate, variables: Mapping[str, Any]) -> dict[str, Any]:
-    """The values of the prompt's variables, without those that are only keys of features."""
+    """Returns the prompt's variable values, omitting those used only as feature lookup keys."""
     keys = {*template.takes} - {variable.name for variable in template.variables}
     return {name: value for name, value in variables.items() if name not in keys}
 
 
 def _version(call: Fields) -> int | str:
-    """The number of a version, which clients send as text, or its label; 0 if there is neither."""
+    """Parses the requested version number or label. Returns 0 if none was given."""
     version = call.any("version")
     if version is None:
         return 0
@@ -171,16 +171,16 @@ def _version(call: Fields) -> int | str:
 
 def _without_prompt(surface: Surface, body: Json, stored: ChatRequest) -> ChatRequest:
     """The request without the prompt; it may have no messages and no model of its own."""
-    place, nothing = _DUMMY_INPUTS.get(surface.schema, _DUMMY_MESSAGE)
-    has_input = bool(body.get(place))
+    input_field, dummy = _DUMMY_INPUTS.get(surface.schema, _DUMMY_MESSAGE)
+    has_input = bool(body.get(input_field))
     rest = {"model": stored.model, **body}
     del rest["prompt"]
-    request = surface.read(rest if has_input else {**rest, place: nothing})
+    request = surface.read(rest if has_input else {**rest, input_field: dummy})
     return request if has_input else replace(request, messages=request.messages[:-1])
 
 
 def _join(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
-    """The stored prompt with the settings and messages of the request."""
+    """Merges a request's settings and messages into the stored prompt."""
     if stored.extra and request.schema != OPENAI_CHAT:
         extra = ", ".join(stored.extra)
         raise BadRequest(

@@ -42,12 +42,12 @@ _Z95 = 1.959964
 
 
 async def exact(case: Mapping[str, Any], answer: str) -> Grade:
-    """1 if the answer equals the expected text, apart from case and spacing."""
+    """Scores 1 if the answer equals the expected text, ignoring case and spacing."""
     return Grade(float(_same(answer) == _same(str(case["expected"]))))
 
 
 async def matches(case: Mapping[str, Any], answer: str) -> Grade:
-    """1 if the regular expression that is expected matches."""
+    """Scores 1 if the answer matches the case's ``expected`` regular expression."""
     return Grade(float(re.search(str(case["expected"]), answer) is not None))
 
 
@@ -73,8 +73,8 @@ def judged_by(ask: Ask, model: str, rubric: str) -> Grader:
     )
 
     async def grade(case: Mapping[str, Any], answer: str) -> Grade:
-        about = {"question": case.get("question"), "expected": case.get("expected")}
-        data = orjson.dumps({**about, "answer": answer}).decode()
+        context = {"question": case.get("question"), "expected": case.get("expected")}
+        data = orjson.dumps({**context, "answer": answer}).decode()
         messages = [{"role": "system", "content": system}, {"role": "user", "content": data}]
         reply = await ask({"model": model, "messages": messages, "temperature": 0})
         numbers = [float(number) for number in _NUMBER.findall(_OF_TEN.sub("", reply))]
@@ -91,7 +91,7 @@ def _same(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class GradedAnswer:
-    """An answer and its grade. What has ``failed`` scores 0, and the reason says why."""
+    """An answer and its grade. A failed case scores 0, with the error as its reason."""
 
     answer: str
     grade: Grade
@@ -104,19 +104,19 @@ async def evaluate(
     grade: Grader,
     ask: Ask,
 ) -> list[GradedAnswer]:
-    """The graded answer to every case; ``fill`` creates the request from a case's variables."""
-    gate = asyncio.Semaphore(_AT_ONCE)
+    """Runs and grades every case. ``fill`` builds the request from a case's variables."""
+    semaphore = asyncio.Semaphore(_AT_ONCE)
 
-    async def graded(case: Mapping[str, Any]) -> GradedAnswer:
+    async def run_case(case: Mapping[str, Any]) -> GradedAnswer:
         answer = ""
-        async with gate:
+        async with semaphore:
             try:
                 answer = await ask(fill(case["variables"]))
                 return GradedAnswer(answer, await grade(case, answer))
             except GatewayError as error:
                 return GradedAnswer(answer, Grade(0.0, error.what), failed=True)
 
-    return await asyncio.gather(*map(graded, cases))
+    return await asyncio.gather(*map(run_case, cases))
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,10 +136,10 @@ class Comparison:
 
 
 def compare(candidate: Sequence[float], champion: Sequence[float]) -> Comparison:
-    """The candidate's scores against the champion's, case by case."""
+    """Compares the candidate's scores with the champion's using a paired bootstrap."""
     differences = [new - old for new, old in zip(candidate, champion, strict=True)]
-    chance, n = random.Random(0), len(differences)
-    means = sorted(sum(chance.choices(differences, k=n)) / n for _ in range(_RESAMPLES))
+    rng, n = random.Random(0), len(differences)
+    means = sorted(sum(rng.choices(differences, k=n)) / n for _ in range(_RESAMPLES))
     low, high = means[int(_RESAMPLES * 0.025)], means[int(_RESAMPLES * 0.975) - 1]
     return Comparison(sum(differences) / n, low, high)
 
@@ -180,7 +180,7 @@ class EvaluationRun:
 
 
 class RunStore:
-    """Runs in a folder: ``PROMPT/TIME-VERSION.json``."""
+    """Stores evaluation runs in a folder, as ``PROMPT/TIME-VERSION.json``."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -198,5 +198,5 @@ class RunStore:
         return sorted(runs, key=lambda run: (run.at, run.version))
 
     def _place(self, prompt: str) -> Path:
-        """The folder of a prompt's runs, with the name that its versions have."""
+        """Returns the folder that holds a prompt's evaluation runs."""
         return self._folder / prompt.replace("/", "@")
