@@ -1,4 +1,4 @@
-"""Reads JSON from clients, providers and files, with limits, type checks and no field ignored."""
+"""Parses JSON from clients, providers and files, checking limits, types and unknown fields."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _MISSING: Any = object()
 
 
 def parse_object(body: bytes) -> Json:
-    """Parses a body. Raises BadRequest if it is no JSON object, or is nested too deeply."""
+    """Parses a body. Raises BadRequest if it is not a JSON object or is nested too deeply."""
     try:
         data = orjson.loads(body)
     except orjson.JSONDecodeError as error:
@@ -55,39 +55,39 @@ def tokens_in(data: Any, *path: str) -> int:
 
 
 def _meaning(text: str) -> Any:
-    """The boolean or number that an unquoted ``yes`` or ``1e3`` in a YAML file can also be."""
+    """Returns the boolean or numeric value of an unquoted YAML scalar like ``yes`` or ``1e3``."""
     return getattr(text, "meaning", text)
 
 
 class Fields:
-    """Reads the fields of one JSON object, ``data``; ``rest()`` has those that were not read.
+    """Reads typed fields from a JSON object. ``rest()`` returns the unread fields.
 
     Every method raises BadRequest, which names the field, if its value has the wrong type. Null
     counts as missing. Where a method has a ``default``, a field without one is required.
     """
 
-    __slots__ = ("_left", "data", "where")
+    __slots__ = ("_unread", "data", "where")
 
     def __init__(self, data: Any, where: str = "") -> None:
         if not isinstance(data, dict):
             raise BadRequest(f"{where or 'the body'} is not an object", "", where)
         self.data = data
         # YAML 1.1 reads the name of a setting that is written as a bare `on` as true.
-        self._left = {"on" if name is True else name: value for name, value in data.items()}
+        self._unread = {"on" if name is True else name: value for name, value in data.items()}
         self.where = where
 
     def text(self, name: str, default: str | None = None) -> str:
-        """A string."""
+        """Reads a string field."""
         return str(self._take(name, str, "a string", default))
 
     def optional_text(self, name: str) -> str | None:
-        """A string, or None."""
+        """Reads a string field. Returns None if it is missing or empty."""
         value: str | None = self._take(name, str, "a string", "") or None
         return value
 
     def flag(self, name: str) -> bool | None:
-        """A boolean, or None."""
-        value = self._left.pop(name, None)
+        """Reads an optional boolean field."""
+        value = self._unread.pop(name, None)
         if isinstance(value, str):
             value = _meaning(value)
         if value is not None and not isinstance(value, bool):
@@ -95,8 +95,8 @@ class Fields:
         return value
 
     def integer(self, name: str, least: int | None = None, most: int | None = None) -> int | None:
-        """A whole number from ``least`` to ``most``, or None."""
-        value = self._left.pop(name, None)
+        """Reads an optional integer field and checks its inclusive bounds."""
+        value = self._unread.pop(name, None)
         if value is None:
             return None
         if isinstance(value, str):
@@ -110,8 +110,8 @@ class Fields:
         return value
 
     def number(self, name: str, least: float = 0.0, most: float = float("inf")) -> float | None:
-        """A number between ``least`` and ``most``, or None."""
-        value = self._left.pop(name, None)
+        """Reads an optional numeric field and checks its inclusive bounds."""
+        value = self._unread.pop(name, None)
         if value is None:
             return None
         if isinstance(value, str):
@@ -123,44 +123,44 @@ class Fields:
         return value
 
     def items(self, name: str, default: list[Any] | None = _MISSING) -> list[Any]:
-        """A list."""
+        """Reads a list field."""
         fallback = None if default is _MISSING else (default or [])
         value: list[Any] = self._take(name, list, "a list", fallback)
         return value
 
     def mapping(self, name: str, default: Json | None = None) -> Json:
-        """An object."""
+        """Reads an object field as a dict."""
         value: Json = self._take(name, dict, "an object", default)
         return value
 
     def inner(self, name: str, default: Json | None = None) -> Fields:
-        """The fields of an object inside this one."""
+        """Returns a reader for a nested object."""
         return Fields(self.mapping(name, default), self.place(name))
 
     def each(self, name: str, default: list[Any] | None = _MISSING) -> list[Fields]:
-        """The fields of each object in a list."""
-        place = self.place(name)
-        return [Fields(data, f"{place}[{n}]") for n, data in enumerate(self.items(name, default))]
+        """Returns a reader for each object in a list field."""
+        path = self.place(name)
+        return [Fields(data, f"{path}[{n}]") for n, data in enumerate(self.items(name, default))]
 
     def named(self, name: str) -> list[tuple[str, Fields]]:
-        """The names and fields of the objects in an object, which may be missing."""
-        place = self.place(name)
+        """Returns a ``(key, reader)`` pair for each entry in an optional mapping of objects."""
+        path = self.place(name)
         objects = self.mapping(name, {})
-        return [(key, Fields(data, f"{place}.{key}")) for key, data in objects.items()]
+        return [(key, Fields(data, f"{path}.{key}")) for key, data in objects.items()]
 
     def any(self, name: str) -> Any:
-        """A value of any type, or None."""
-        return self._left.pop(name, None)
+        """Reads an optional field of any type."""
+        return self._unread.pop(name, None)
 
     def rest(self) -> Json:
         """The fields that were not read, except null ones."""
-        return {name: value for name, value in self._left.items() if value is not None}
+        return {name: value for name, value in self._unread.items() if value is not None}
 
     def done(self) -> None:
         """Raises BadRequest if a field was not read."""
         for name in self.rest():
-            place = self.place(name)
-            raise BadRequest(f"{place} is not a known field", f"Remove {place}.", place)
+            path = self.place(name)
+            raise BadRequest(f"{path} is not a known field", f"Remove {path}.", path)
 
     def place(self, name: str) -> str:
         """The full name of a field, for error messages."""
@@ -168,18 +168,18 @@ class Fields:
 
     def wrong(self, name: str, expected: str, value: object) -> BadRequest:
         """The error for a field with an invalid value."""
-        place = self.place(name)
+        path = self.place(name)
         text = f"{value!r}"
         text = text if len(text) <= 40 else f"{type(value).__name__} {text[:40]}…"
-        return BadRequest(f"{place} must be {expected}, not {text}", f"Correct {place}.", place)
+        return BadRequest(f"{path} must be {expected}, not {text}", f"Correct {path}.", path)
 
     def missing(self, name: str) -> BadRequest:
         """The error for a missing field."""
-        place = self.place(name)
-        return BadRequest(f"{place} is missing", f"Add {place}.", place)
+        path = self.place(name)
+        return BadRequest(f"{path} is missing", f"Add {path}.", path)
 
     def _take(self, name: str, kind: type, expected: str, default: Any) -> Any:
-        value = self._left.pop(name, None)
+        value = self._unread.pop(name, None)
         if value is None:
             if default is None:
                 raise self.missing(name)

@@ -52,17 +52,17 @@ class EventParser:
 
 
 def event_as_sent(name: bytes, data: bytes) -> bytes:
-    """An event as a provider sent it, with or without a name."""
+    """Encodes an event as the provider sent it, with or without a name."""
     if b"\n" in data:
         data = data.replace(b"\n", b"\ndata: ")
     return b"event: %b\ndata: %b\n\n" % (name, data) if name else b"data: %b\n\n" % data
 
 
 def data_event(data: bytes) -> bytes:
-    """An event without a name."""
+    """Encodes an unnamed server-sent event."""
     return b"data: " + data + b"\n\n"
 
 
 def named_event(name: str, data: bytes) -> bytes:
-    """An event with a name."""
+    """Encodes a named server-sent event."""
     return b"event: " + name.encode() + b"\ndata: " + data + b"\n\n"

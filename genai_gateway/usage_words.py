@@ -1,4 +1,4 @@
-"""What each schema calls its counts of tokens. Each table serves for reading and for writing."""
+"""Maps token usage fields to and from each provider's schema."""
 
 from __future__ import annotations
 
@@ -55,38 +55,38 @@ _ALWAYS = frozenset({"input", "output", "cached", "reasoning"})
 
 
 def openai_usage(data: Json, table: Table = CHAT) -> Usage:
-    """Usage in one of OpenAI's schemas.
+    """Parses token usage in one of OpenAI's schemas.
 
     Some servers bill reasoning that they count only in the total.
     """
     usage = _read(data, table)
-    beside = tokens_in(data, "total_tokens") - usage["input"] - usage["output"]
-    if usage["input"] and beside > 0:
-        usage["output"] += beside
+    unaccounted = tokens_in(data, "total_tokens") - usage["input"] - usage["output"]
+    if usage["input"] and unaccounted > 0:
+        usage["output"] += unaccounted
     return Usage(**usage)
 
 
 def openai_counts(usage: Usage, table: Table = CHAT) -> Json:
-    """The same for clients."""
+    """Formats token usage in one of OpenAI's schemas."""
     return {**_written(usage, table, _ALWAYS), "total_tokens": usage.total}
 
 
 def anthropic_usage(data: Json) -> Usage:
-    """Usage of a message, whose input excludes cached tokens."""
+    """Parses Anthropic's token usage, whose input count excludes cached tokens."""
     usage = _read(data, ANTHROPIC)
     usage["input"] += usage["cached"] + usage["cache_written"]
     return Usage(**usage)
 
 
 def anthropic_counts(usage: Usage) -> Json:
-    """The same for clients."""
+    """Formats token usage in Anthropic's schema."""
     counts = _written(usage, ANTHROPIC, _ALWAYS - {"reasoning"} | {"cache_written"})
-    fresh = usage.input - usage.cached - usage.cache_written
-    return {**counts, "input_tokens": max(fresh, 0)}
+    uncached = usage.input - usage.cached - usage.cache_written
+    return {**counts, "input_tokens": max(uncached, 0)}
 
 
 def gemini_usage(data: Json) -> Usage:
-    """Usage of Gemini, which counts reasoning and the results of its own tools apart."""
+    """Parses Gemini's token usage, which counts reasoning and built-in tool results separately."""
     usage = _read(data, GEMINI)
     usage["output"] += usage["reasoning"]
     usage["input"] += tokens_in(data, "toolUsePromptTokenCount")
@@ -99,17 +99,17 @@ def gemini_usage(data: Json) -> Usage:
 
 
 def converse_usage(data: Json) -> Usage:
-    """Usage of Bedrock's Converse, whose input excludes cached tokens."""
+    """Parses Bedrock Converse token usage, whose input count excludes cached tokens."""
     usage = _read(data, CONVERSE)
     usage["input"] += usage["cached"] + usage["cache_written"]
     rows: Any = data.get("cacheDetails")
-    kept_long = (row for row in rows or () if isinstance(row, dict) and row.get("ttl") == "1h")
-    usage["cache_written_long"] = sum(tokens_in(row, "inputTokens") for row in kept_long)
+    long_ttl_rows = (row for row in rows or () if isinstance(row, dict) and row.get("ttl") == "1h")
+    usage["cache_written_long"] = sum(tokens_in(row, "inputTokens") for row in long_ttl_rows)
     return Usage(**usage)
 
 
 def usage_in(schema: str, body: Json) -> Usage | None:
-    """The usage that a whole answer in a schema reports, whatever else is in it."""
+    """Returns the usage in a response body, even if the rest of the body is invalid."""
     data = body.get("usageMetadata" if schema == GEMINI_SCHEMA else "usage")
     if not isinstance(data, dict):
         return None
@@ -129,8 +129,8 @@ def _read(data: Json, table: Table) -> dict[str, int]:
 def _of(data: Json, name: str, modality: str) -> int:
     rows: Any = data.get(name)
     rows = rows if isinstance(rows, list) else ()
-    of_it = (row for row in rows if isinstance(row, dict) and row.get("modality") == modality)
-    return sum(tokens_in(row, "tokenCount") for row in of_it)
+    matches = (row for row in rows if isinstance(row, dict) and row.get("modality") == modality)
+    return sum(tokens_in(row, "tokenCount") for row in matches)
 
 
 def _written(usage: Usage, table: Table, always: frozenset[str]) -> Json:
@@ -138,8 +138,8 @@ def _written(usage: Usage, table: Table, always: frozenset[str]) -> Json:
     for name, path in table.items():
         count = getattr(usage, name)
         if count or name in always:
-            place = counts
+            parent = counts
             for outer in path[:-1]:
-                place = place.setdefault(outer, {})
-            place[path[-1]] = count
+                parent = parent.setdefault(outer, {})
+            parent[path[-1]] = count
     return counts

@@ -1,4 +1,4 @@
-"""What the schemas of OpenAI and Anthropic call things, for surfaces and providers."""
+"""OpenAI and Anthropic field values, shared by surfaces and providers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OPENAI_STOPS: dict[str, StopReason] = {
     "function_call": "tools",
     "content_filter": "filter",
 }
-# How the model may or must call tools, by the words for it.
+# Maps OpenAI's tool_choice values to internal modes.
 MODE_OF: dict[str, Literal["auto", "none", "any"]] = {
     "auto": "auto",
     "none": "none",
@@ -45,14 +45,14 @@ BETA = "anthropic-beta"
 
 
 def choice_of(choice: ToolChoice | None) -> str | Json | None:
-    """The field ``tool_choice`` of the Responses schema."""
+    """Formats ``tool_choice`` for the Responses schema."""
     if choice is None or choice.mode != "one":
         return _CHOICE_OF[choice.mode] if choice else None
     return {"type": "function", "name": choice.name}
 
 
 def finish_of(stop: StopReason, reason: str = "") -> str:
-    """The finish reason of a choice; a ``reason`` that the gateway does not know stays as it is."""
+    """Returns OpenAI's finish reason. An unrecognized ``reason`` is passed through."""
     return _FINISH_OF.get(stop) or reason or "error"
 
 
@@ -69,9 +69,11 @@ def split_data_url(url: str) -> tuple[str, str] | None:
     return head[len("data:") : -len(";base64")], data
 
 
-def reason_of(stop: StopReason, called: bool, reason: str = "") -> str:
-    """The stop reason of a message; a ``reason`` that the gateway does not know stays as it is.
+def reason_of(stop: StopReason, has_tool_calls: bool, reason: str = "") -> str:
+    """Returns Anthropic's stop reason. An unrecognized ``reason`` is passed through.
 
     A forced tool call is a plain stop in OpenAI's schema only.
     """
-    return _REASON_OF.get("tools" if called and stop == "stop" else stop) or reason or "error"
+    return (
+        _REASON_OF.get("tools" if has_tool_calls and stop == "stop" else stop) or reason or "error"
+    )

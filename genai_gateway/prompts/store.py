@@ -1,9 +1,9 @@
-"""Prompts in a folder: ``NAME/VERSION.json``, written once, never changed.
+"""Stores prompts as immutable ``NAME/VERSION.json`` files.
 
-The file ``labels`` beside them names versions. Requests without a version get the one that is in
-``production``, or the newest until there is one.
+Each prompt's ``labels`` file maps labels to versions. A request without a version gets the
+``production`` version, or the latest if that label is not set.
 
-The prompt ``shop/capital`` belongs to the project ``shop``, and is in the folder ``shop@capital``.
+The prompt ``shop/capital`` belongs to the project ``shop`` and is stored in ``shop@capital``.
 """
 
 from __future__ import annotations
@@ -25,19 +25,18 @@ PRODUCTION = "production"
 
 
 class PromptStore:
-    """The versions of prompts, numbered from 1.
+    """Stores prompt versions, numbered from 1.
 
-    A project can use its own prompts, and those that belong to none. Without a ``project``, all
-    can be used.
+    A project can use its own prompts and shared ones. Without ``project``, every prompt is visible.
     """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        # Every request that calls a prompt reads one, and versions never change.
-        self._known: dict[tuple[str, int], PromptTemplate] = {}
+        # Versions are immutable and are read on every prompt request, so they are cached.
+        self._cache: dict[tuple[str, int], PromptTemplate] = {}
 
     def names(self, project: str | None = None) -> list[str]:
-        """Every prompt that has a version."""
+        """Returns the sorted names of the prompts visible to ``project``."""
         stored = (p for p in self._folder.glob("*") if any(p.glob("*.json")))
         names = sorted(path.name.replace("@", "/") for path in stored)
         return [name for name in names if project is None or project_of(name) in ("", project)]
@@ -47,7 +46,7 @@ class PromptStore:
         return sorted(int(path.stem) for path in self._place(name).glob("*.json"))
 
     def add(self, name: str, data: Any) -> PromptTemplate:
-        """A new version; the last one is returned if the content is the same. Raises BadRequest."""
+        """Adds a version, or returns the latest if nothing changed. Raises BadRequest."""
         versions = self.versions(name)
         number = versions[-1] + 1 if versions else 1
         template = read_template(name, number, data)
@@ -63,14 +62,14 @@ class PromptStore:
         return template
 
     def labels(self, name: str) -> dict[str, int]:
-        """The labels of a prompt, each with its version."""
+        """Returns a prompt's labels, mapped to their versions."""
         path = self._place(name) / _LABELS
         return orjson.loads(path.read_bytes()) if path.exists() else {}
 
     def promote(self, name: str, version: int, label: str = PRODUCTION) -> PromptTemplate:
         """Moves a label to a version, and returns it. Raises NotFound, or BadRequest."""
         if not _LABEL.fullmatch(label):
-            hint = "Begin with a letter, and use lower-case letters, digits, _ . and -."
+            hint = "Start with a letter and use lower-case letters, digits, _ . and -."
             raise BadRequest(f"{label!r} is not a valid label", hint)
         template = self.get(name, version)
         path = self._place(name) / _LABELS
@@ -78,42 +77,46 @@ class PromptStore:
         return template
 
     def get(self, name: str, version: int | str = 0, project: str | None = None) -> PromptTemplate:
-        """A version of a prompt by its number or label. Raises NotFound.
+        """Returns a prompt version by number or label. Raises NotFound.
 
-        0 is the version in production, or the newest if there is none. Of two prompts with a plain
-        name, the project's own counts.
+        Version 0 means the production version, or the latest if there is none. A project's prompt
+        takes precedence over a shared prompt with the same name.
         """
-        self._place(name)  # first, because it refuses what is no name
-        if project and _NAME.fullmatch(own := f"{project}/{name}") and self._place(own).exists():
-            name = own
+        self._place(name)  # validates the name
+        if (
+            project
+            and _NAME.fullmatch(qualified := f"{project}/{name}")
+            and self._place(qualified).exists()
+        ):
+            name = qualified
         if project is not None and project_of(name) not in ("", project):
             raise self._unknown(name, version, project)
         number = version or self.labels(name).get(PRODUCTION) or max(self.versions(name), default=0)
         if isinstance(number, str):
             number = self.labels(name).get(number, number)
-        template = self._known.get((name, number)) if isinstance(number, int) else None
+        template = self._cache.get((name, number)) if isinstance(number, int) else None
         if template is None:
             path = self._place(name) / f"{number}.json"
             if isinstance(number, str) or not path.exists():
                 raise self._unknown(name, number, project)
             template = read_template(name, number, orjson.loads(path.read_bytes()))
-            self._known[name, number] = template
+            self._cache[name, number] = template
         return template
 
     def _unknown(self, name: str, number: int | str, project: str | None) -> NotFound:
         return NotFound(
-            f"there is no prompt {name}@{number or 'newest'}",
-            f"Choose another one. Available: {', '.join(self.names(project)) or 'none'}.",
+            f"prompt {name}@{number or 'newest'} not found",
+            f"Choose another prompt. Available: {', '.join(self.names(project)) or 'none'}.",
         )
 
     def _place(self, name: str) -> Path:
-        """The folder of a prompt. Raises BadRequest for what is no name."""
+        """Returns a prompt's directory. Raises BadRequest if the name is invalid."""
         if not _NAME.fullmatch(name):
-            hint = "Use lower-case letters, digits, _ . and -, and PROJECT/ for one of a project."
+            hint = "Use lower-case letters, digits, _ . and -, with an optional PROJECT/ prefix."
             raise BadRequest(f"{name!r} is not a valid prompt name", hint)
         return self._folder / name.replace("/", "@")
 
 
 def project_of(name: str) -> str:
-    """The project that a prompt belongs to, by its name; empty if it is for all."""
+    """Returns the project part of a prompt name, or an empty string for a shared prompt."""
     return name.rpartition("/")[0]

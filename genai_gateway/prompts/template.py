@@ -40,7 +40,7 @@ class Variable:
     longest: int = 100_000
 
     def written(self, value: Any) -> str:
-        """The value as text. Raises BadRequest for a wrong type."""
+        """Formats a value as a string. Raises BadRequest if it is too long or the wrong type."""
         kinds = _TYPES[self.type]
         if not isinstance(value, kinds) or (isinstance(value, bool) and bool not in kinds):
             raise BadRequest(
@@ -53,7 +53,7 @@ class Variable:
             raise BadRequest(
                 f"the variable {self.name} has {len(text):,} characters, more than"
                 f" {self.longest:,}",
-                "Shorten it.",
+                "Send a shorter value.",
                 f"variables.{self.name}",
             )
         return text
@@ -61,7 +61,7 @@ class Variable:
 
 @dataclass(frozen=True, slots=True)
 class Lookup:
-    """The feature service of a prompt, and the variables that are its keys and request fields."""
+    """A prompt's feature service, and the variables used as entity keys and request fields."""
 
     service: str
     entities: tuple[str, ...]
@@ -95,17 +95,17 @@ class PromptTemplate:
 
     @property
     def features(self) -> dict[str, str]:
-        """The feature of each variable that has one."""
+        """Feature names by variable name, for variables backed by a feature."""
         return {v.name: v.feature for v in self.variables if v.feature}
 
     @property
     def takes(self) -> tuple[str, ...]:
-        """What a caller may send: the variables, and the keys and fields of the features."""
+        """The accepted input names: variables, entity keys and request fields."""
         keys = (*self.lookup.entities, *self.lookup.request) if self.lookup else ()
         return tuple(dict.fromkeys((*(v.name for v in self.variables), *keys)))
 
     def fill(self, values: Mapping[str, Any], later: Container[str] = ()) -> Json:
-        """The body of a chat request, in which the variables in ``later`` are empty.
+        """Renders a chat request body, leaving the variables in ``later`` empty.
 
         Raises BadRequest for a variable that is missing, unknown or of the wrong type.
         """
@@ -139,7 +139,7 @@ class PromptTemplate:
 
 
 def read_template(name: str, version: int, data: Any) -> PromptTemplate:
-    """Reads a template. Raises BadRequest, which names the wrong field."""
+    """Parses a template. Raises BadRequest, naming the invalid field."""
     fields = Fields(data, f"{name}@{version}")
     variables = tuple(_variable(each, variable) for each, variable in fields.named("variables"))
     messages = tuple(map(_message, fields.each("messages")))
@@ -163,15 +163,15 @@ def _check(template: PromptTemplate) -> None:
     used = {name for _, text in template.messages for name in _REFERENCE.findall(text)}
     declared = {variable.name for variable in template.variables}
     if used != declared:
-        wrong = ", ".join(sorted(used ^ declared))
+        mismatched = ", ".join(sorted(used ^ declared))
         raise BadRequest(
-            f"{name}@{version} has undeclared or unused variables: {wrong}",
+            f"{name}@{version} has undeclared or unused variables: {mismatched}",
             "Declare each variable that the messages use, and no others.",
             "variables",
         )
     if template.features and template.lookup is None:
         raise BadRequest(
-            f"{name}@{version} uses features, but names no feature service",
+            f"{name}@{version} uses features but specifies no feature service",
             "Add features: {service: NAME, entities: [KEY]}.",
             "features",
         )

@@ -1,4 +1,4 @@
-"""Adapters for the schemas of providers: they write requests and read answers."""
+"""Provider adapters, which build requests and parse responses in each provider's schema."""
 
 from tondo.genai_gateway.providers.adapter import Adapter, Call, StreamReader
 

@@ -1,4 +1,4 @@
-"""The port to the schema of a provider. Adapters do no input or output."""
+"""The interface for provider adapters. Adapters perform no I/O."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tondo.genai_gateway.events import Event
 from tondo.genai_gateway.sse import EventParser
 
 # Fields that only affect cost or bookkeeping. A schema without an equivalent drops them, and the
-# response header ``x-tondo-ignored`` lists them. All other fields are refused in that case.
+# response header ``x-tondo-ignored`` lists them. All other unsupported fields are rejected.
 HINTS = frozenset(
     {
         "annotations",
@@ -58,10 +58,10 @@ _SIGNATURE = "extra_content"
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One HTTP request to a model server; ``ignored`` names the hints that were dropped.
+    """An HTTP request to a model server.
 
-    ``schema`` is the one of the answer if it is not the adapter's own. ``instead`` is the call for
-    servers that do not have the ``path``.
+    ``ignored`` lists the dropped hints. ``schema`` is the response schema, if it differs from the
+    adapter's. ``instead`` is the fallback call for servers that do not support ``path``.
     """
 
     path: str
@@ -73,25 +73,26 @@ class Call:
 
 
 class StreamReader(Protocol):
-    """Reads one streamed answer.
+    """Parses a streamed response.
 
-    ``complete`` says whether the answer is complete: a stream that ends earlier is a failure.
-    ``amended`` is the latest event for clients of the same schema, if it needed a correction.
+    A stream that ends before ``complete`` is true has failed. If the latest event needed a
+    correction, ``amended`` holds the corrected event for clients that use the same schema.
     """
 
     complete: bool = False
     amended: bytes = b""
 
     def feed(self, event: bytes, data: bytes) -> Iterable[Event]:
-        """The events in one server-sent event. Raises UpstreamFailed for an error inside it."""
+        """Parses a server-sent event. Raises UpstreamFailed if it contains an error."""
         ...
 
 
 class Adapter(Protocol):
-    """One provider schema; ``name`` is for messages, ``parser`` splits streams into events.
+    """Translates to and from a provider's schema.
 
-    By default, a schema has no embeddings and cannot count the tokens of a request.
-    ``count_field`` has the number in the answer to a request that counts them.
+    ``name`` appears in error messages, ``parser`` splits streams into events, and ``count_field``
+    is the response field that holds a token count. Embeddings, reranking and token counting are
+    unsupported by default.
     """
 
     schema: str
@@ -104,54 +105,54 @@ class Adapter(Protocol):
         ...
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        """The call for a turn. Raises CannotTranslate."""
+        """Builds the HTTP call for a chat request. Raises CannotTranslate."""
         ...
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
-        """Reads a complete answer. Raises UpstreamFailed for an error, or if there is none."""
+        """Parses a complete response. Raises UpstreamFailed if it is an error or is empty."""
         ...
 
     def reader(self, request: ChatRequest) -> StreamReader:
-        """A reader for a streamed answer to a request."""
+        """Creates a reader for the request's streamed response."""
         ...
 
     def embed(self, request: EmbeddingRequest, model: str) -> Call:
-        """The call for embeddings. Raises CannotTranslate."""
+        """Builds the HTTP call for an embedding request. Raises CannotTranslate."""
         raise CannotTranslate(f"the {self.name} schema has no embeddings", "Use another model.")
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
-        """The embeddings in an answer."""
+        """Parses an embedding response."""
         raise CannotTranslate(f"the {self.name} schema has no embeddings")
 
     def rerank(self, request: RerankRequest, model: str) -> Call:
-        """The call that ranks documents. Raises CannotTranslate."""
+        """Builds the HTTP call for a rerank request. Raises CannotTranslate."""
         raise CannotTranslate(f"the {self.name} schema cannot rerank", "Use another model.")
 
     def ranking(self, body: Json) -> RerankAnswer:
-        """The relevance of each document in an answer."""
+        """Parses the relevance scores in a rerank response."""
         raise CannotTranslate(f"the {self.name} schema cannot rerank")
 
     def count(self, request: ChatRequest, model: str) -> Call | None:
-        """The call that counts the tokens of a turn, if there is one. Raises CannotTranslate."""
+        """Builds a token count call, or returns None if unsupported. Raises CannotTranslate."""
         return None
 
 
 def foreign_tokens(name: str) -> CannotTranslate:
-    """The error for token numbers, which mean other words to a model with another vocabulary."""
+    """Returns the error for token IDs sent to a model that may use a different vocabulary."""
     return CannotTranslate(
-        f"{name} may have another vocabulary than these token numbers, and would misread them",
-        "Send texts. In LangChain, set check_embedding_ctx_length=False.",
+        f"{name} may use a different vocabulary and misread these token IDs",
+        "Send strings. In LangChain, set check_embedding_ctx_length=False.",
         "input",
     )
 
 
 def call_id(id_: str | None) -> str:
-    """The id of a tool call; a new unique one if its provider sent none."""
+    """Returns a tool call's ID, generating one if the provider sent none."""
     return id_ or f"call_{uuid4().hex}"
 
 
 def call_input(call: ToolCall) -> Json:
-    """The arguments of a tool call. Raises CannotTranslate if they are no JSON object."""
+    """Parses a tool call's arguments. Raises CannotTranslate if they are not a JSON object."""
     try:
         data = orjson.loads(call.arguments or "{}")
     except orjson.JSONDecodeError:
@@ -159,7 +160,7 @@ def call_input(call: ToolCall) -> Json:
     if not isinstance(data, dict):
         raise CannotTranslate(
             f"the arguments of the call {call.id} are not a JSON object",
-            "Send an object: the schema of this model's provider accepts nothing else.",
+            "Send the arguments as a JSON object, which this model's provider requires.",
         )
     return data
 
@@ -170,7 +171,7 @@ def is_signed_by_google(part: Part) -> bool:
 
 
 def unsigned(extra: Extra) -> Extra:
-    """The fields of a tool call without Google's signature, which other providers refuse."""
+    """Removes Google's signature, which other providers reject, from a tool call's fields."""
     if _SIGNATURE not in extra:
         return extra
     return {name: value for name, value in extra.items() if name != _SIGNATURE}
@@ -185,10 +186,10 @@ def is_sealed(part: Part) -> TypeGuard[Opaque]:
 def client_document(
     request: ChatRequest, schema: str, is_foreign: Callable[[Part], bool]
 ) -> Json | None:
-    """The client's own document for a provider that speaks the same schema, to be amended.
+    """Returns a copy of the client's request body, for a provider that uses the same schema.
 
-    None if the schemas differ, or if the conversation has a foreign part: the gateway wrote that
-    for an answer of another provider, and this one would refuse it.
+    Returns None if the schemas differ, or if the conversation contains a part from another
+    provider's response, which this provider would reject.
     """
     if request.schema != schema or not request.document or any(map(is_foreign, request.parts())):
         return None
@@ -196,7 +197,7 @@ def client_document(
 
 
 def split(messages: tuple[Message, ...]) -> tuple[list[Message], list[Message]]:
-    """The system messages at the beginning, and the rest."""
+    """Splits messages into the leading system messages and the rest."""
     rest = list(messages)
     system: list[Message] = []
     while rest and rest[0].role in ("system", "developer"):
@@ -205,14 +206,15 @@ def split(messages: tuple[Message, ...]) -> tuple[list[Message], list[Message]]:
 
 
 def without_none(fields: Json) -> Json:
-    """The fields that have a value."""
+    """Returns the fields whose value is not None."""
     return {name: value for name, value in fields.items() if value is not None}
 
 
 class Refusals:
-    """Collects the hints that an adapter drops, and refuses other fields without an equivalent.
+    """Tracks the hints that an adapter drops, and rejects other unsupported fields.
 
-    With ``same_schema``, the request is in the adapter's own schema, so its extra fields pass.
+    With ``same_schema``, the request already uses the adapter's schema, so extra fields pass
+    through.
     """
 
     def __init__(self, name: str, same_schema: bool = False) -> None:
@@ -226,7 +228,7 @@ class Refusals:
         return tuple(self._ignored)
 
     def extra(self, extra: Extra) -> Extra:
-        """The extra fields to pass on. Raises CannotTranslate."""
+        """Returns the extra fields to forward. Raises CannotTranslate."""
         if self.same_schema or not extra:
             return extra
         for name in extra:
@@ -236,7 +238,7 @@ class Refusals:
         return {}
 
     def ignore(self, name: str, present: object) -> None:
-        """Notes a hint that is dropped."""
+        """Records a hint as dropped, if it is present."""
         if present:
             self._ignored[name] = None
 
@@ -246,7 +248,7 @@ class Refusals:
             raise self.unsupported(name)
 
     def tool(self, tool: Opaque, schema: str = "") -> Json:
-        """A tool that exists only in ``schema``. Raises CannotTranslate if it is another one."""
+        """Returns a schema-specific tool's data. Raises CannotTranslate if ``schema`` differs."""
         if tool.schema != schema:
             raise self.unsupported(f"the tool {tool.data.get('type')}")
         return tool.data

@@ -1,4 +1,4 @@
-"""Anthropic's schema: writes requests, and reads whole and streamed answers."""
+"""The Anthropic adapter: builds requests and parses complete and streamed responses."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ _ROLES = {
     "developer": "system",
 }
 _MODES = {"auto": "auto", "any": "any", "none": "none", "one": "tool"}
-# Efforts that this schema calls differently; without one, a model reasons only if it must.
+# Effort levels with a different name here. With no effort set, a model reasons only if it must.
 _EFFORTS = {"none": None, "minimal": "low"}
 # The schema requires a limit.
 _MAX_TOKENS = 4096
@@ -91,8 +91,8 @@ class AnthropicAdapter(Adapter):
             body = _body(request, refusals)
         body.pop(BETA, None)
         body["model"] = model
-        most = request.max_tokens
-        body["max_tokens"] = _MAX_TOKENS if most is None else most
+        max_tokens = request.max_tokens
+        body["max_tokens"] = _MAX_TOKENS if max_tokens is None else max_tokens
         if request.stream:
             body["stream"] = True
         return Call("/v1/messages", body, _betas(request), refusals.ignored)
@@ -100,8 +100,8 @@ class AnthropicAdapter(Adapter):
     def count(self, request: ChatRequest, model: str) -> Call:
         body = _body(request, Refusals(self.name, request.schema == ANTHROPIC)) | {"model": model}
         names = ("model", "messages", "system", "tools", "tool_choice", "thinking")
-        counted = {name: body[name] for name in names if name in body}
-        return Call("/v1/messages/count_tokens", counted, _betas(request))
+        count_body = {name: body[name] for name in names if name in body}
+        return Call("/v1/messages/count_tokens", count_body, _betas(request))
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("type") == "error":
@@ -172,9 +172,9 @@ def _is_foreign(part: Part) -> bool:
 
 
 def _betas(request: ChatRequest) -> dict[str, str]:
-    """The header for beta features. Raises CannotTranslate if it is no list of names.
+    """Returns the beta features header. Raises CannotTranslate unless it is a list of names.
 
-    A body may have the field too, and must not be able to add other headers.
+    The value can also come from the request body, so it is validated to prevent header injection.
     """
     betas = request.extra.get(BETA)
     if betas is None or request.schema != ANTHROPIC:
@@ -195,7 +195,7 @@ def _system(messages: list[Message], refusals: Refusals) -> str | list[Json] | N
 
 def _messages(messages: list[Message], refusals: Refusals) -> list[Json]:
     """Merges consecutive messages of the same role; tool results come first."""
-    written: list[Json] = []
+    merged: list[Json] = []
     for role, group in groupby(messages, lambda message: _ROLES[message.role]):
         turns = list(group)
         extra = refusals.extra(turns[0].extra) if len(turns) == 1 else NOTHING
@@ -205,17 +205,17 @@ def _messages(messages: list[Message], refusals: Refusals) -> list[Json]:
         parts = tuple(part for message in turns for part in message.parts)
         ordered = tuple(sorted(parts, key=lambda part: not isinstance(part, ToolResult)))
         content = _content(ordered if role == "user" else parts, refusals)
-        written.append({**extra, "role": role, "content": content})
-    return written
+        merged.append({**extra, "role": role, "content": content})
+    return merged
 
 
 def _content(parts: tuple[Part, ...], refusals: Refusals) -> str | list[Json]:
-    """The parts; a single plain text becomes a string."""
-    written = [block for part in parts if (block := _block(part, refusals)) is not None]
-    if len(written) == 1 and written[0].keys() == {"type", "text"}:
-        text: str = written[0]["text"]
+    """Converts parts to content blocks, or to a string if there is only one plain text part."""
+    blocks = [block for part in parts if (block := _block(part, refusals)) is not None]
+    if len(blocks) == 1 and blocks[0].keys() == {"type", "text"}:
+        text: str = blocks[0]["text"]
         return text
-    return written
+    return blocks
 
 
 def _block(part: Part, refusals: Refusals) -> Json | None:
@@ -376,7 +376,7 @@ class AnthropicReader(StreamReader):
             yield from self._text_block(block, body)
 
     def _text_block(self, block: Json, body: Json) -> Iterator[Event]:
-        """The start of a text block; one with citations is also passed on unchanged."""
+        """Starts a text block. A block with citations is also forwarded in its native form."""
         self._block_starts = self._length
         if block.get("citations") is not None:
             self._cited.add(body["index"])

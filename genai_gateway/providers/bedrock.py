@@ -62,7 +62,7 @@ from tondo.genai_gateway.words import BETA
 
 _CHOICES = {"auto": "auto", "any": "any", "one": "tool"}
 _FORMATS = {"markdown": "md", "plain": "txt"}
-# Other characters are refused in the names of documents.
+# Characters that Bedrock rejects in document names.
 _NAMELESS = re.compile(r"[^A-Za-z0-9\s()\[\]-]+")
 _STOP_OF: dict[str, StopReason] = {
     "end_turn": "stop",
@@ -73,7 +73,7 @@ _STOP_OF: dict[str, StopReason] = {
     "guardrail_intervened": "filter",
     "content_filtered": "filter",
 }
-# What Anthropic's schema calls the errors that may interrupt a stream.
+# Anthropic's names for the errors that may interrupt a stream.
 _ERRORS = {
     "throttlingException": "rate_limit_error",
     "validationException": "invalid_request_error",
@@ -102,7 +102,7 @@ class AwsEventParser(EventParser):
 
 
 def _event(headers: dict[str, Any], payload: bytes) -> tuple[bytes, bytes]:
-    """An event; one with a provider's own event inside becomes that one."""
+    """Returns an event's name and data, unwrapping a nested provider event."""
     if headers[":message-type"] != "event":
         return b"error", _error(headers, payload)
     name: str = headers[":event-type"]
@@ -120,7 +120,7 @@ def _error(headers: dict[str, Any], payload: bytes) -> bytes:
 
 
 class ConverseAdapter(Adapter):
-    """Converse, for the models of many makers, below ``…/model``."""
+    """Bedrock's Converse API, which serves many vendors' models under ``…/model``."""
 
     schema = CONVERSE
     name = "Converse"
@@ -153,8 +153,8 @@ class ConverseAdapter(Adapter):
         return Call(f"/{quote(model, '')}/{verb}", without_none(body), ignored=refusals.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        counted = _conversation(request, Refusals(self.name))
-        return Call(f"/{quote(model, '')}/count-tokens", {"input": {"converse": counted}})
+        payload = _conversation(request, Refusals(self.name))
+        return Call(f"/{quote(model, '')}/count-tokens", {"input": {"converse": payload}})
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         parts = tuple(_read_block(block) for block in body["output"]["message"]["content"])
@@ -167,15 +167,15 @@ class ConverseAdapter(Adapter):
 
 
 def _conversation(request: ChatRequest, refusals: Refusals) -> Json:
-    """The tools and messages; neighbours of the same role are merged, system messages apart."""
-    first, rest = split(request.messages)
+    """Builds the system prompt, tools and messages, merging consecutive same-role messages."""
+    system_messages, rest = split(request.messages)
     refusals.ignore("system role", any(m.role in ("system", "developer") for m in rest))
-    written: list[Json] = []
+    messages: list[Json] = []
     for is_model, group in groupby(rest, lambda message: message.role == "assistant"):
         role = "assistant" if is_model else "user"
-        written.append({"role": role, "content": _content(list(group), refusals)})
-    tools, system = _tools(request, refusals) or None, _content(first, refusals) or None
-    return without_none({"messages": written, "toolConfig": tools, "system": system})
+        messages.append({"role": role, "content": _content(list(group), refusals)})
+    tools, system = _tools(request, refusals) or None, _content(system_messages, refusals) or None
+    return without_none({"messages": messages, "toolConfig": tools, "system": system})
 
 
 def _content(messages: list[Message], refusals: Refusals) -> list[Json]:
@@ -228,8 +228,8 @@ def _media(media: Media, refusals: Refusals) -> Json:
     name = str(rest.pop("filename", None) or rest.pop("title", None) or "document")
     refusals.ignore("detail", rest.pop("detail", None))
     refusals.extra(rest)
-    form = media.media_type.rpartition("/")[2]
-    block: Json = {"format": _FORMATS.get(form, form), "source": {"bytes": media.data}}
+    subtype = media.media_type.rpartition("/")[2]
+    block: Json = {"format": _FORMATS.get(subtype, subtype), "source": {"bytes": media.data}}
     if media.kind == "document":
         block["name"] = _NAMELESS.sub(" ", name).strip() or "document"
     return {media.kind: block}
@@ -265,10 +265,10 @@ def _output(request: ChatRequest, refusals: Refusals) -> Json:
     output = request.output
     if output is not None:
         refusals.refuse("response_format json_object", output.kind == "json")
-        form: Json = {"schema": orjson.dumps(dict(output.schema)).decode()}
-        named = {"name": output.name, "description": output.description}
-        form |= {name: value for name, value in named.items() if value}
-        config["textFormat"] = {"type": "json_schema", "structure": {"jsonSchema": form}}
+        json_schema: Json = {"schema": orjson.dumps(dict(output.schema)).decode()}
+        metadata = {"name": output.name, "description": output.description}
+        json_schema |= {name: value for name, value in metadata.items() if value}
+        config["textFormat"] = {"type": "json_schema", "structure": {"jsonSchema": json_schema}}
     return config
 
 
@@ -287,7 +287,7 @@ def _read_block(block: Json) -> Part:
 
 
 class ConverseReader(StreamReader):
-    """Reads one streamed answer; it is complete when its stop reason has arrived."""
+    """Parses a streamed response, which is complete once its stop reason arrives."""
 
     def __init__(self) -> None:
         self._tools: dict[int, int] = {}
@@ -337,9 +337,9 @@ class ConverseReader(StreamReader):
 
 
 class BedrockClaude(AnthropicAdapter):
-    """Claude by InvokeModel, which older models need, below ``…/model``.
+    """Claude through InvokeModel (under ``…/model``), which older models require.
 
-    The path has the model; the body has the version and betas.
+    The model goes in the path. The API version and beta features go in the body.
     """
 
     parser = AwsEventParser
@@ -351,10 +351,10 @@ class BedrockClaude(AnthropicAdapter):
         return Call(f"/{quote(model, '')}/{verb}", _invoked(call), ignored=call.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        # What is counted must be a complete request.
+        # Bedrock only counts tokens for a complete request, including max_tokens.
         body = {**_invoked(super().count(request, model)), "max_tokens": 1}
-        counted = {"invokeModel": {"body": b64encode(orjson.dumps(body)).decode()}}
-        return Call(f"/{quote(model, '')}/count-tokens", {"input": counted})
+        payload = {"invokeModel": {"body": b64encode(orjson.dumps(body)).decode()}}
+        return Call(f"/{quote(model, '')}/count-tokens", {"input": payload})
 
 
 def _invoked(call: Call) -> Json:

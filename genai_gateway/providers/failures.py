@@ -12,9 +12,9 @@ from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import UpstreamDetails, UpstreamFailed
 
 _RETRYABLE = frozenset({408, 409, 425, 429, 500, 502, 503, 504, 529})
-# An account without money answers 429 as well, but no retry helps.
+# An account that is out of credit also gets a 429, but retrying does not help.
 _SPENT = ("insufficient_quota", "billing_error", "billing_hard_limit_reached")
-# What providers write if a conversation exceeds the context window and they have no code for it.
+# Phrases that indicate an exceeded context window, for providers with no error code for it.
 _TOO_LONG = (
     "prompt is too long",
     "maximum context length",
@@ -45,7 +45,7 @@ def failure_of(
     """The error for a response with a status other than 200."""
     error = _error(body)
     return UpstreamFailed(
-        f"the upstream answered {status}: {_message(body)}",
+        f"the upstream returned {status}: {_message(body)}",
         _hint(status),
         upstream_status=status,
         retryable=status in _RETRYABLE and not _is_spent(error),
@@ -55,14 +55,14 @@ def failure_of(
 
 
 def failure_in(body: Json) -> UpstreamFailed:
-    """The error inside a 200, or inside a stream."""
+    """Returns the error reported in the body of a 200 response or in a stream event."""
     error = _error(body)
     kind, code = error.get("type"), error.get("code")
     status = _STATUS_OF_TYPE.get(str(kind)) or _STATUS_OF_TYPE.get(str(code)) or 0
     if not status and isinstance(code, int) and 400 <= code < 600:
         status = code
     return UpstreamFailed(
-        f"the upstream sent an error inside its answer: {_message(body)}",
+        f"the upstream sent an error in its response: {_message(body)}",
         _hint(status),
         upstream_status=status,
         retryable=(not status or status in _RETRYABLE) and not _is_spent(error),
@@ -72,17 +72,17 @@ def failure_in(body: Json) -> UpstreamFailed:
 
 
 def limits_in(headers: Mapping[str, str]) -> dict[str, str]:
-    """The headers with which a provider tells its rate limits."""
+    """Returns the provider's rate limit headers."""
     return {name: value for name, value in headers.items() if name.startswith(_LIMITS)}
 
 
 def _error(body: Json) -> Json:
-    """The error in a body; its code too if it says only in words that the prompt is too long."""
+    """Extracts the error from a body, adding a code if its message says the prompt is too long."""
     error = body.get("error", body)
     if not isinstance(error, dict) or len(orjson.dumps(error)) > _LONGEST_ERROR:
         return {}
-    words = str(error.get("message")).lower()
-    if not isinstance(error.get("code"), str) and any(phrase in words for phrase in _TOO_LONG):
+    message = str(error.get("message")).lower()
+    if not isinstance(error.get("code"), str) and any(phrase in message for phrase in _TOO_LONG):
         return {**error, "code": TOO_LONG}
     return error
 
@@ -92,7 +92,7 @@ def _is_spent(error: Json) -> bool:
 
 
 def _delay_in(error: Json) -> float:
-    """The delay in seconds that Google's errors have among their details; 0 if there is none."""
+    """Returns the retry delay in a Google error's details, in seconds, or 0."""
     details = error.get("details")
     for detail in details if isinstance(details, list) else ():
         delay = detail.get("retryDelay") if isinstance(detail, dict) else None

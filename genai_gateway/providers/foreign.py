@@ -15,10 +15,10 @@ _HELPFUL = ("image_generation", "tool_search", "web_fetch", "web_search")
 def for_another_schema(
     request: ChatRequest, schema: str, name: str
 ) -> tuple[ChatRequest, tuple[str, ...]]:
-    """The request without tools that a provider of ``schema`` cannot run, and their types.
+    """Drops optional tools that the provider cannot run. Returns the request and their types.
 
-    ``name`` is the schema's name for people. Raises CannotTranslate if a tool must be called, and
-    none is left.
+    ``name`` is the schema's display name. Raises CannotTranslate if a tool call is required and no
+    tools remain.
     """
     dropped = [tool for tool in request.tools if _is_dropped(tool, schema)]
     if any(_is_reference(part) for part in request.parts()):
@@ -27,9 +27,9 @@ def for_another_schema(
     if not dropped:
         return request, ()
     types = tuple(str(tool.data.get("type")) for tool in dropped if isinstance(tool, Opaque))
-    left = tuple(tool for tool in request.tools if tool not in dropped)
-    if left:
-        return replace(request, tools=left), types
+    remaining = tuple(tool for tool in request.tools if tool not in dropped)
+    if remaining:
+        return replace(request, tools=remaining), types
     choice = request.tool_choice
     if choice is not None and choice.mode in ("any", "one"):
         raise CannotTranslate(
@@ -38,7 +38,7 @@ def for_another_schema(
             "Remove tool_choice, or use a model whose provider has this tool.",
             "tools",
         )
-    # Providers refuse settings for tools in a request that has none.
+    # Providers reject tool settings in a request without tools.
     return replace(request, tools=(), tool_choice=None, parallel_tools=None), types
 
 
@@ -49,7 +49,7 @@ def _is_dropped(tool: Tool | Opaque, schema: str) -> bool:
 
 
 def _is_reference(part: Part) -> bool:
-    """Whether a part says that a tool was found, which the request then has as any other tool."""
+    """Whether a part is a tool search result that refers to one of the request's tools."""
     return isinstance(part, Opaque) and part.data.get("type") == "tool_reference"
 
 

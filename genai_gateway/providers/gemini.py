@@ -1,4 +1,4 @@
-"""Google's Gemini schema: writes requests, and reads whole and streamed answers."""
+"""The Gemini adapter: builds requests and parses complete and streamed responses."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ _STOP_OF: dict[object, StopReason] = {
 
 
 class GeminiAdapter(Adapter):
-    """``generateContent`` and embeddings of Gemini; ``folder`` is the path of its models."""
+    """Gemini's ``generateContent`` and embedding APIs. ``folder`` is the model path prefix."""
 
     schema = GEMINI
     name = "Gemini"
@@ -94,9 +94,9 @@ class GeminiAdapter(Adapter):
         refusals.ignore("user", request.user)
         refusals.ignore("metadata", bool(request.metadata))
         refusals.refuse("parallel_tool_calls", request.parallel_tools is False)
-        first, rest = split(request.messages)
-        system = tuple(part for message in first for part in message.parts)
-        # This schema has no system messages later on: the user says them.
+        system_messages, rest = split(request.messages)
+        system = tuple(part for message in system_messages for part in message.parts)
+        # Gemini has no mid-conversation system messages, so they are sent as user messages.
         refusals.ignore("system role", any(m.role in ("system", "developer") for m in rest))
         writer = _Writer(refusals)
         body: Json = {"contents": writer.contents(rest)}
@@ -116,7 +116,7 @@ class GeminiAdapter(Adapter):
         if not choices and (body.get("promptFeedback") or {}).get("blockReason"):
             choices = (Choice((), "filter"),)
         if not choices:
-            raise UnreadableAnswer("the upstream's answer is empty")
+            raise UnreadableAnswer("the upstream's response is empty")
         usage = gemini_usage(body.get("usageMetadata") or {})
         id_, model = str(body.get("responseId") or ""), str(body.get("modelVersion") or "")
         return Answer(id_, model, 0, choices, usage, GEMINI)
@@ -125,14 +125,14 @@ class GeminiAdapter(Adapter):
         return GeminiReader(request.choices)
 
     def embed(self, request: EmbeddingRequest, model: str) -> Call:
-        one: Json = {"model": f"models/{model}"}
+        settings: Json = {"model": f"models/{model}"}
         if request.dimensions is not None:
-            one["outputDimensionality"] = request.dimensions
-        calls = [{**one, "content": {"parts": [{"text": t}]}} for t in self.texts(request)]
+            settings["outputDimensionality"] = request.dimensions
+        calls = [{**settings, "content": {"parts": [{"text": t}]}} for t in self.texts(request)]
         return Call(f"{self.folder}/{model}:batchEmbedContents", {"requests": calls})
 
     def texts(self, request: EmbeddingRequest) -> list[str]:
-        """The texts to embed. Raises CannotTranslate for token numbers and unknown fields."""
+        """Returns the strings to embed. Raises CannotTranslate for token IDs or unknown fields."""
         refusals = Refusals(self.name)
         refusals.extra(request.extra)
         texts = [text for text in request.inputs if isinstance(text, str)]
@@ -140,12 +140,12 @@ class GeminiAdapter(Adapter):
         return texts
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
-        # This schema reports no usage for them.
+        # This schema reports no usage for embeddings.
         return EmbeddingAnswer("", tuple(row["values"] for row in body["embeddings"]), Usage())
 
 
 class _Writer:
-    """Writes messages.
+    """Converts messages to Gemini's ``contents``.
 
     Clients may reuse the id of a tool call, so a result belongs to the last call with its id.
     ``_calls`` has the number and the name of each call.
@@ -157,22 +157,22 @@ class _Writer:
 
     def contents(self, messages: list[Message]) -> list[Json]:
         """The turns; consecutive messages of the same role are merged."""
-        written: list[Json] = []
+        contents: list[Json] = []
         for is_model, group in groupby(messages, lambda message: message.role == "assistant"):
             turns = list(group)
             for message in turns:
                 self._refusals.extra(message.extra)
             parts = tuple(part for message in turns for part in message.parts)
             role = "model" if is_model else "user"
-            written.append({"role": role, "parts": self.parts(self._in_order(parts))})
-        return written
+            contents.append({"role": role, "parts": self.parts(self._in_order(parts))})
+        return contents
 
     def parts(self, parts: tuple[Part, ...]) -> list[Json]:
         """The parts of a turn."""
         return [data for part in parts if (data := self._part(part)) is not None]
 
     def _in_order(self, parts: tuple[Part, ...]) -> tuple[Part, ...]:
-        """The parts with results in the order of their calls, by which some models match them."""
+        """Sorts tool results into call order, because some models match them by position."""
         results = [part for part in parts if isinstance(part, ToolResult)]
         if len(results) < 2:
             return parts
@@ -223,7 +223,7 @@ class _Writer:
 
 
 def signature_of(call: ToolCall) -> str:
-    """The signature that a Gemini model gave a call; empty if another one made it."""
+    """Returns a tool call's Gemini signature, or an empty string if it has none."""
     google = call.extra.get("extra_content", {})
     google = google.get("google", {}) if isinstance(google, dict) else {}
     return str(google.get("thought_signature") or "") if isinstance(google, dict) else ""
@@ -285,14 +285,14 @@ def _choice(data: Json) -> Choice:
     return Choice(tuple(parts), stop, reason=str(reason or ""))
 
 
-def stop_of(reason: object, called: bool) -> StopReason:
-    """The stop reason of a choice, which has no name of its own for calls."""
+def stop_of(reason: object, has_tool_calls: bool) -> StopReason:
+    """Maps a Gemini finish reason to a stop reason. Gemini has no finish reason for tool calls."""
     stop = _STOP_OF.get(reason, "other")
-    return "tools" if called and stop == "stop" else stop
+    return "tools" if has_tool_calls and stop == "stop" else stop
 
 
 def signature_field(part: Json) -> Extra:
-    """The signature of a tool call, in the field where Google's OpenAI servers have it.
+    """Returns a tool call's signature in the field used by Google's OpenAI-compatible API.
 
     Clients return it with the call.
     """
@@ -303,7 +303,7 @@ def signature_field(part: Json) -> Extra:
 
 
 class GeminiReader(StreamReader):
-    """Reads one streamed answer; it is complete when every choice has a finish reason."""
+    """Parses a streamed response, which is complete once every choice has a finish reason."""
 
     def __init__(self, choices: int = 1) -> None:
         self._choices = choices

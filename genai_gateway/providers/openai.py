@@ -70,7 +70,7 @@ from tondo.genai_gateway.words import OPENAI_STOPS, choice_of, data_url
 _AZURE = (".openai.azure.", ".services.ai.azure.", ".cognitiveservices.azure.")
 _OPENAI = (".openai.com", *(name + end for name in _AZURE for end in ("com", "us", "cn")))
 _REASONING = "reasoning_content"
-# Of these models, wherever they are served, clients know the vocabulary.
+# Clients know these models' vocabulary, wherever the models are hosted.
 _OPENAI_EMBEDDINGS = "text-embedding-"
 
 
@@ -84,24 +84,25 @@ _EMPTY: tuple[object, ...] = (None, "", [], {})
 
 
 def azure_address(base_url: str, api_version: str) -> Address:
-    """The addresses at Azure for a version of its API: each model is a deployment with a path.
+    """Returns a path builder for an Azure API version, where each model is a deployment.
 
-    Those of the API ``v1`` are as at OpenAI.
+    The ``v1`` API uses the same paths as OpenAI.
     """
-    deployed = "" if base_url.endswith("/v1") else "/deployments/{}"
+    prefix = "" if base_url.endswith("/v1") else "/deployments/{}"
     query = f"?api-version={quote(api_version)}"
-    return lambda operation, model: deployed.format(quote(model, "")) + operation + query
+    return lambda operation, model: prefix.format(quote(model, "")) + operation + query
 
 
 class OpenAIAdapter(Adapter):
-    """Chat completions and embeddings of OpenAI, Azure, vLLM, Ollama, Ray Serve LLM and others.
+    """Chat completions and embeddings for OpenAI, Azure, vLLM, Ollama, Ray Serve LLM and others.
 
-    ``limit_field`` is the server's name for the output limit, if it is known. OpenAI's own servers
-    insist on the new name. Others may ignore a name that they do not know, and write without a
-    limit; or they pass requests on to OpenAI. The client knows which, so its name is kept.
-    ``key_header`` is the header for the secret (``api-key`` for Azure), and ``address`` is for
-    servers whose paths depend on the model. With ``reads_tokens``, clients know the vocabulary of
-    the server's models, and may send token numbers to be embedded.
+    ``limit_field`` is the server's name for the output token limit, if known. OpenAI requires
+    ``max_completion_tokens``. Other servers may silently ignore an unknown name or may forward
+    requests to OpenAI, so by default they get the name that the client used.
+
+    ``key_header`` is the API key header (``api-key`` for Azure). ``address`` builds paths that
+    depend on the model. ``reads_tokens`` allows token IDs as embedding input, for models whose
+    vocabulary clients know.
     """
 
     schema = OPENAI_CHAT
@@ -137,15 +138,15 @@ class OpenAIAdapter(Adapter):
         return self._chat(request, model)
 
     def _completion(self, request: ChatRequest, model: str) -> Call:
-        """The client's own request for a completion. Some servers, and some models, only chat."""
+        """Builds a completion call, with a fallback for chat-only servers and models."""
         limit = {} if request.max_tokens is None else {"max_tokens": request.max_tokens}
         document = {**request.document, "model": model, **limit}
         if request.stream:
             options = document.get("stream_options") or {}
             document["stream_options"] = {**options, "include_usage": True}
-        only_chats = self._chat(request, model) if not request.extra else None
+        fallback = self._chat(request, model) if not request.extra else None
         path = self._address("/completions", model)
-        return Call(path, document, schema=OPENAI_COMPLETIONS, instead=only_chats)
+        return Call(path, document, schema=OPENAI_COMPLETIONS, instead=fallback)
 
     def _chat(self, request: ChatRequest, model: str) -> Call:
         path = self._address("/chat/completions", model)
@@ -169,7 +170,7 @@ class OpenAIAdapter(Adapter):
         return Call(path, body, ignored=refusals.ignored)
 
     def _is_foreign(self, part: Part) -> bool:
-        """Whether another provider sealed a part. Google has servers of this schema, too."""
+        """Whether another provider signed or encrypted a part. Google also serves this schema."""
         if isinstance(part, Opaque):
             return part.schema != OPENAI_CHAT
         if isinstance(part, ToolCall):
@@ -195,10 +196,10 @@ class OpenAIAdapter(Adapter):
             raise failure_in(body)
         choices = tuple(_choice(data) for data in body.get("choices") or ())
         if not choices:
-            raise UnreadableAnswer("the upstream's answer is empty")
+            raise UnreadableAnswer("the upstream's response is empty")
         usage = body.get("usage")
-        # Clients cannot answer a call without an id: then the gateway writes the answer itself.
-        named = all(call.get("id") for data in body["choices"] for call in _calls(_said(data)))
+        # Clients need an ID to reply to a tool call. If one is missing, the response is rebuilt.
+        has_ids = all(call.get("id") for data in body["choices"] for call in _calls(_said(data)))
         return Answer(
             id=str(body.get("id") or ""),
             model=str(body.get("model") or ""),
@@ -206,15 +207,15 @@ class OpenAIAdapter(Adapter):
             choices=choices,
             usage=openai_usage(usage) if usage else None,
             schema=OPENAI_CHAT if "message" in body["choices"][0] else OPENAI_COMPLETIONS,
-            document=body if named else NOTHING,
+            document=body if has_ids else NOTHING,
         )
 
     def reader(self, request: ChatRequest) -> StreamReader:
         return OpenAIReader(request.choices)
 
     def embed(self, request: EmbeddingRequest, model: str) -> Call:
-        known = self._reads_tokens or model.startswith(_OPENAI_EMBEDDINGS)
-        if not known and any(isinstance(text, list) for text in request.inputs):
+        accepts_tokens = self._reads_tokens or model.startswith(_OPENAI_EMBEDDINGS)
+        if not accepts_tokens and any(isinstance(text, list) for text in request.inputs):
             raise foreign_tokens(model)
         settings: Json = {
             "dimensions": request.dimensions,
@@ -238,7 +239,7 @@ class OpenAIAdapter(Adapter):
     def ranking(self, body: Json) -> RerankAnswer:
         results = sorted(body["results"], key=lambda result: result["index"])
         if [result["index"] for result in results] != list(range(len(results))):
-            raise UnreadableAnswer("the upstream ranked other documents than it was sent")
+            raise UnreadableAnswer("the upstream returned invalid document indexes")
         scores = tuple(float(result["relevance_score"]) for result in results)
         return RerankAnswer(body.get("model", ""), scores, openai_usage(body.get("usage") or {}))
 
@@ -263,7 +264,7 @@ class OpenAIAdapter(Adapter):
 
 
 def _unsigned(message: Message) -> Message:
-    """The message without Google's signatures, which OpenAI refuses."""
+    """Returns the message without Google's signatures, which OpenAI rejects."""
     if not any(map(is_signed_by_google, message.parts)):
         return message
     parts = tuple(
@@ -273,9 +274,9 @@ def _unsigned(message: Message) -> Message:
 
 
 def _with_reasoning(message: Message) -> Message:
-    """The message with its reasoning in the field that such servers use.
+    """Moves a message's unsigned reasoning to the ``reasoning_content`` field.
 
-    Reasoning with a signature is another provider's, and only that one can read it.
+    Signed reasoning can only be read by the provider that signed it.
     """
     text = "".join(p.text for p in message.parts if isinstance(p, Reasoning) and not p.signature)
     if not text:
@@ -310,8 +311,8 @@ def _tool_message(result: ToolResult, refusals: Refusals) -> Json:
 def _message(role: str, parts: tuple[Part, ...], refusals: Refusals) -> Json:
     if role != "assistant":
         return {"role": role, "content": _content(parts, refusals)}
-    reasons = any(isinstance(part, Reasoning) or is_sealed(part) for part in parts)
-    refusals.ignore("reasoning", reasons)
+    has_reasoning = any(isinstance(part, Reasoning) or is_sealed(part) for part in parts)
+    refusals.ignore("reasoning", has_reasoning)
     calls = [part for part in parts if isinstance(part, ToolCall)]
     refusal = "".join(part.text for part in parts if isinstance(part, Refusal))
     rest = [p for p in parts if not (isinstance(p, (ToolCall, Refusal, Reasoning)) or is_sealed(p))]
@@ -341,14 +342,14 @@ def _tool_call(call: ToolCall, refusals: Refusals) -> Json:
 
 
 def _content(parts: tuple[Part, ...], refusals: Refusals) -> str | list[Json]:
-    """The parts; a single plain text becomes a string."""
-    written = [_part(part, refusals) for part in parts]
-    if not written:
+    """Converts parts to content blocks, or to a string if there is only one plain text part."""
+    blocks = [_part(part, refusals) for part in parts]
+    if not blocks:
         return ""
-    if len(written) == 1 and written[0].keys() == {"type", "text"}:
-        text: str = written[0]["text"]
+    if len(blocks) == 1 and blocks[0].keys() == {"type", "text"}:
+        text: str = blocks[0]["text"]
         return text
-    return written
+    return blocks
 
 
 def _part(part: Part, refusals: Refusals) -> Json:
@@ -370,12 +371,12 @@ def _media(media: Media, refusals: Refusals) -> Json:
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
     extra = dict(refusals.extra(rest))
     if media.kind == "image":
-        more = {"detail": detail} if detail else {}
-        image = {**extra.pop("image_url", {}), **more, "url": data_url(media)}
+        options = {"detail": detail} if detail else {}
+        image = {**extra.pop("image_url", {}), **options, "url": data_url(media)}
         return {**extra, "type": "image_url", "image_url": image}
     if media.kind == "audio" and media.data:
-        form = media.media_type.removeprefix("audio/")
-        audio = {"data": media.data, "format": form}
+        audio_format = media.media_type.removeprefix("audio/")
+        audio = {"data": media.data, "format": audio_format}
         return {**extra, "type": "input_audio", "input_audio": audio}
     if media.kind == "document" and media.data:
         file = {"filename": str(name or "document.pdf"), "file_data": data_url(media)}
@@ -407,12 +408,12 @@ def _output(output: OutputFormat | None) -> Json | None:
         return None
     if output.kind == "json":
         return {"type": "json_object"}
-    form: Json = {"name": output.name, "schema": output.schema}
+    json_schema: Json = {"name": output.name, "schema": output.schema}
     if output.strict is not None:
-        form["strict"] = output.strict
+        json_schema["strict"] = output.strict
     if output.description:
-        form["description"] = output.description
-    return {"type": "json_schema", "json_schema": form}
+        json_schema["description"] = output.description
+    return {"type": "json_schema", "json_schema": json_schema}
 
 
 def _choice(data: Json) -> Choice:
@@ -422,7 +423,7 @@ def _choice(data: Json) -> Choice:
 
 
 def _said(choice: Json) -> Json:
-    """The message of a choice, which in a completion is only a text."""
+    """Returns a choice's message, wrapping the plain text of a legacy completion."""
     message: Json = choice["message"] if "message" in choice else {"content": choice["text"]}
     return message
 
@@ -513,14 +514,14 @@ class OpenAIReader(StreamReader):
         elif text:
             events.append(TextDelta(text, number))
         if len(delta) > (1 if text else 0):
-            events += self._rare(delta, number)
+            events += self._non_text_events(delta, number)
         reason = choice.get("finish_reason")
         if reason and number not in self._finished:
             self._finished.add(number)
             self.complete = len(self._finished) >= self._choices
             events.append(Finished(OPENAI_STOPS.get(reason, "other"), number, reason=str(reason)))
 
-    def _rare(self, delta: Json, number: int) -> Iterator[Event]:
+    def _non_text_events(self, delta: Json, number: int) -> Iterator[Event]:
         reasoning = delta.get("reasoning_content") or delta.get("reasoning")
         if reasoning and isinstance(reasoning, str):
             yield ReasoningDelta(reasoning, number)
@@ -536,21 +537,21 @@ class OpenAIReader(StreamReader):
             yield Unknown(OPENAI_CHAT, unknown, number)
 
     def _tool(self, call: Json, number: int) -> Iterator[Event]:
-        place = number, call.get("index") or 0
+        key = number, call.get("index") or 0
         function: dict[str, Any] = call.get("function") or {}
-        index, latest_id = self._tools.get(place, (0, ""))
+        index, latest_id = self._tools.get(key, (0, ""))
         id_, name = call.get("id"), function.get("name")
         # Some servers give all parallel calls the same index.
-        begins = place not in self._tools or (name and id_ and id_ != latest_id)
-        if not function and begins:
+        is_new = key not in self._tools or (name and id_ and id_ != latest_id)
+        if not function and is_new:
             # A type of call that exists only in this schema.
             yield Unknown(OPENAI_CHAT, {"tool_calls": [call]}, number)
             return
-        if begins:
+        if is_new:
             used, id_ = self._used.setdefault(number, set()), call_id(id_)
-            index = max(used) + 1 if place[1] in used else place[1]
+            index = max(used) + 1 if key[1] in used else key[1]
             used.add(index)
-            self._tools[place] = index, id_
+            self._tools[key] = index, id_
             self._correct(call, "id", id_)
             extra = _without(call, _CALL) or NOTHING
             yield ToolStarted(index, id_, function["name"], number, extra)
@@ -559,7 +560,7 @@ class OpenAIReader(StreamReader):
             yield ToolDelta(index, function["arguments"], number)
 
     def _correct(self, call: Json, name: str, value: object) -> None:
-        """Amends a call whose id or number clients could not tell from those of others."""
+        """Sets a tool call's ID or index so that clients can tell calls apart."""
         if call.get(name) != value:
             call[name], self._corrected = value, True
 

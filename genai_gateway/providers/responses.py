@@ -1,4 +1,4 @@
-"""OpenAI's Responses schema: writes requests and reads answers. Nothing is stored upstream."""
+"""The adapter for OpenAI's Responses API. Nothing is stored upstream by default."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ _STOP_OF: dict[str, StopReason] = {"content_filter": "filter", "max_output_token
 
 
 class ResponsesAdapter(OpenAIAdapter):
-    """``POST /responses``; embeddings are those of the OpenAI schema."""
+    """Calls ``POST /responses``. Embeddings use the standard OpenAI endpoint."""
 
     schema = OPENAI_RESPONSES
     name = "OpenAI Responses"
@@ -76,9 +76,9 @@ class ResponsesAdapter(OpenAIAdapter):
         refusals.ignore("seed", request.seed is not None)
         refusals.ignore("thinking", request.thinking_budget)
         extra = dict(refusals.extra(request.extra))
-        form, reasoning = extra.pop("text", {}), extra.pop("reasoning", {})
+        text_config, reasoning = extra.pop("text", {}), extra.pop("reasoning", {})
         if request.output is not None:
-            form = {**form, "format": _output(request.output)}
+            text_config = {**text_config, "format": _output(request.output)}
         if request.effort is not None:
             reasoning = {**reasoning, "effort": request.effort}
         settings: Json = {
@@ -88,7 +88,7 @@ class ResponsesAdapter(OpenAIAdapter):
             "parallel_tool_calls": request.parallel_tools,
             "tools": [_tool(tool, refusals) for tool in request.tools] or None,
             "tool_choice": choice_of(request.tool_choice),
-            "text": form or None,
+            "text": text_config or None,
             "reasoning": reasoning or None,
             "user": request.user or None,
             "metadata": dict(request.metadata) or None,
@@ -115,7 +115,7 @@ class ResponsesAdapter(OpenAIAdapter):
 
 
 def _amended(request: ChatRequest, model: str) -> Call:
-    """The client's own request, without what this provider would refuse."""
+    """Builds a call from the client's request, dropping items the provider would reject."""
     document = dict(request.document)
     document |= {"model": model, "store": document.get("store") or False}
     if request.max_tokens is not None:
@@ -123,21 +123,23 @@ def _amended(request: ChatRequest, model: str) -> Call:
     items = document["input"]
     if not isinstance(items, list):
         return Call("/responses", document)
-    own = [item for item in items if not _is_sealed_elsewhere(item)]
-    document["input"] = own if document["store"] else list(_unstored(own))
+    readable = [item for item in items if not _is_sealed_elsewhere(item)]
+    document["input"] = readable if document["store"] else list(_unstored(readable))
     document["input"] = [unsigned(item) for item in document["input"]]
-    return Call("/responses", document, ignored=("reasoning",) if len(own) < len(items) else ())
+    return Call(
+        "/responses", document, ignored=("reasoning",) if len(readable) < len(items) else ()
+    )
 
 
 def _is_sealed_elsewhere(item: Json) -> bool:
-    """Whether another provider signed some reasoning: the gateway keeps such signatures as JSON."""
+    """Whether an item has another provider's signature, which the gateway encodes as JSON."""
     return str(item.get("encrypted_content") or "").startswith("{")
 
 
 def _unstored(items: list[Json]) -> Iterator[Json]:
-    """The items without references to what the provider has not stored, which it refuses.
+    """Yields the items without references to unstored items, which the provider rejects.
 
-    Reasoning keeps its id, which the schema requires, if it brings its own content.
+    A reasoning item that includes its content keeps its ID, because the schema requires one.
     """
     for item in items:
         kind = item.get("type", "message")
@@ -206,8 +208,8 @@ def _medium(media: Media, refusals: Refusals) -> Json:
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
     extra = refusals.extra(rest)
     if media.kind == "image":
-        more = {"detail": detail} if detail else {}
-        return {**extra, "type": "input_image", "image_url": data_url(media), **more}
+        options = {"detail": detail} if detail else {}
+        return {**extra, "type": "input_image", "image_url": data_url(media), **options}
     file = {"filename": str(name or "document.pdf"), "file_data": data_url(media)}
     return {**extra, "type": "input_file", **file}
 
@@ -225,10 +227,10 @@ def _tool(tool: Tool | Opaque, refusals: Refusals) -> Json:
 def _output(output: OutputFormat) -> Json:
     if output.kind == "json":
         return {"type": "json_object"}
-    form: Json = {"type": "json_schema", "name": output.name, "schema": dict(output.schema)}
+    json_schema: Json = {"type": "json_schema", "name": output.name, "schema": dict(output.schema)}
     if output.strict is not None:
-        form["strict"] = output.strict
-    return form
+        json_schema["strict"] = output.strict
+    return json_schema
 
 
 def _read_item(item: Json) -> Iterator[Part]:
@@ -253,7 +255,7 @@ def _read_item(item: Json) -> Iterator[Part]:
 
 
 def stop_of(response: Json) -> tuple[StopReason, str]:
-    """The stop reason of a response, apart from tool calls, and the provider's word for it."""
+    """Returns a response's stop reason, ignoring tool calls, and the provider's raw reason."""
     reason = (response.get("incomplete_details") or {}).get("reason")
     if reason:
         return _STOP_OF.get(str(reason), "other"), str(reason)
@@ -288,9 +290,9 @@ class ResponsesReader(StreamReader):
         elif kind in ("error", "response.failed"):
             raise failure_in(_error_of(body))
         else:
-            yield from self._rare(kind, body)
+            yield from self._other_events(kind, body)
 
-    def _rare(self, kind: str, body: Json) -> Iterator[Event]:
+    def _other_events(self, kind: str, body: Json) -> Iterator[Event]:
         if kind == "response.output_item.added":
             yield from self._item(body)
         elif kind == "response.output_item.done":
@@ -327,7 +329,7 @@ class ResponsesReader(StreamReader):
 
 
 class _Numbering:
-    """Adds the numbers that llama.cpp leaves out of events, and that OpenAI's clients rely on."""
+    """Adds the event indexes that llama.cpp omits and OpenAI's clients rely on."""
 
     def __init__(self) -> None:
         self._events = count()
@@ -335,38 +337,38 @@ class _Numbering:
         self._parts = Counter[str]()
 
     def complete(self, body: Json) -> Json:
-        """An event with its place in the stream, and that of its item and its part."""
-        added: Json = {"sequence_number": next(self._events)}
+        """Returns the event with its sequence number, output index and content index."""
+        indexes: Json = {"sequence_number": next(self._events)}
         if "response" in body:
-            return {**added, **body, "response": {"output": [], **body["response"]}}
+            return {**indexes, **body, "response": {"output": [], **body["response"]}}
         if item := _item_id(body):
-            added["output_index"] = self._items.setdefault(item, len(self._items))
+            indexes["output_index"] = self._items.setdefault(item, len(self._items))
             self._parts[item] += body["type"] == "response.content_part.added"
         if "item_id" in body and "function_call" not in body["type"]:
-            added["content_index"] = max(self._parts[item] - 1, 0)
-        return {**added, **body}
+            indexes["content_index"] = max(self._parts[item] - 1, 0)
+        return {**indexes, **body}
 
 
 def _place(body: Json) -> int | str:
-    """What tells an item from others: its number, or its id if the server does not number them."""
+    """Returns an item's output index, or its ID if the server sends no indexes."""
     number: int | None = body.get("output_index")
     return _item_id(body) if number is None else number
 
 
 def _item_id(body: Json) -> str:
-    """The id of the item that an event is about; llama.cpp's calls have only that of the call."""
+    """Returns the ID of an event's item. llama.cpp's tool calls only have a call ID."""
     item = body.get("item") or {}
     return str(body.get("item_id") or item.get("id") or item.get("call_id") or "")
 
 
 def _is_streamed(item: Json) -> bool:
-    """Whether other events contain all of an item. A signature of reasoning is only in the item."""
+    """Whether delta events carry an item's full content. They omit reasoning signatures."""
     if item["type"] == "reasoning":
         return not item.get("encrypted_content")
     return item["type"] in ("message", "function_call")
 
 
 def _error_of(body: Json) -> Json:
-    """The error of a body, in the form that other schemas have."""
+    """Converts an error event to the error format used by the other schemas."""
     error = body.get("error") or (body.get("response") or {}).get("error") or body
     return {"error": {**error, "type": error.get("code") or error.get("type")}}

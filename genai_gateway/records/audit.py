@@ -13,7 +13,7 @@ from tondo.genai_gateway.records.chain import Verdict, chained_line, last_line, 
 from tondo.genai_gateway.records.record import Record, Recorder
 from tondo.genai_gateway.records.refusals import RefusalMerger
 
-_MOST_WAITING = 10_000
+_MAX_PENDING = 10_000
 _log = logging.getLogger("tondo.llm")
 
 
@@ -21,7 +21,7 @@ class AuditFile(Recorder):
     """Appends records to a file that no other process writes.
 
     An incomplete last line, which a crash can leave, is removed first. While the disk is full,
-    records wait in memory; when there are too many of them, ``check`` refuses further requests.
+    records wait in memory; when there are too many of them, ``check`` rejects further requests.
     """
 
     def __init__(self, path: Path) -> None:
@@ -46,15 +46,15 @@ class AuditFile(Recorder):
         self._write()
 
     def check(self) -> None:
-        if len(self._waiting) >= _MOST_WAITING:
+        if len(self._waiting) >= _MAX_PENDING:
             self._write()
-        if len(self._waiting) >= _MOST_WAITING:
+        if len(self._waiting) >= _MAX_PENDING:
             raise Unavailable(
                 "the audit log cannot be written", "Ask the operator to free disk space."
             )
 
     def _write(self) -> None:
-        """Writes what waits; a line that does not fit is removed again, and stays."""
+        """Writes pending lines. A partially written line is truncated and stays queued."""
         try:
             while self._waiting:
                 line = self._waiting[0]
@@ -65,7 +65,7 @@ class AuditFile(Recorder):
                 self._waiting.popleft()
         except OSError as error:
             count = len(self._waiting)
-            _log.error("could not write the audit log (%s); %d records wait", error.strerror, count)
+            _log.error("could not write the audit log (%s); %d are pending", error.strerror, count)
 
     def close(self) -> None:
         """Flushes the file to disk, and closes it."""

@@ -1,4 +1,4 @@
-"""Files of records, each of which has the hash of the one before, to reveal changes."""
+"""Hash-chained log files: each record's hash covers the previous hash, to detect tampering."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ _LINE = re.compile(rb'\{"hash":"([0-9a-f]{64})","record":(.*)\}\n?')
 _TAIL = 1 << 16
 
 
-def chained_line(before: str, record: Any) -> tuple[str, bytes]:
-    """The hash of a record that follows the one with the hash ``before``, and its line."""
+def chained_line(previous_hash: str, record: Any) -> tuple[str, bytes]:
+    """Returns a record's hash and log line, given the previous record's hash."""
     body = orjson.dumps(record, option=orjson.OPT_SORT_KEYS).decode()
-    chained = _chained(before, body)
-    return chained, f'{{"hash":"{chained}","record":{body}}}\n'.encode()
+    digest = _chained(previous_hash, body)
+    return digest, f'{{"hash":"{digest}","record":{body}}}\n'.encode()
 
 
 def last_line(descriptor: int, size: int | None = None) -> tuple[str, int]:
-    """The hash of the last complete line of a file, or of its first bytes, and where it ends."""
+    """Returns the hash and end offset of the last complete line, within ``size`` bytes if set."""
     size, length = os.fstat(descriptor).st_size if size is None else size, _TAIL
     while True:
         start = max(0, size - length)
         lines = os.pread(descriptor, size - start, start).splitlines(keepends=True)
-        whole = [line for line in lines if line.endswith(b"\n")]
-        if len(whole) > 1 or not start:
+        complete_lines = [line for line in lines if line.endswith(b"\n")]
+        if len(complete_lines) > 1 or not start:
             break
         length *= 2
-    if not whole:
+    if not complete_lines:
         return _START, 0
-    end = size - (len(lines[-1]) if lines[-1] is not whole[-1] else 0)
-    found = _LINE.fullmatch(whole[-1])
-    return (found[1].decode() if found else _START), end
+    end = size - (len(lines[-1]) if lines[-1] is not complete_lines[-1] else 0)
+    match = _LINE.fullmatch(complete_lines[-1])
+    return (match[1].decode() if match else _START), end
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,17 +54,17 @@ class Verdict:
 
 
 def verify_audit(path: Path) -> Verdict:
-    """Checks the hashes in a file from its beginning."""
-    before, count = _START, 0
+    """Verifies an audit log's hash chain from the first record."""
+    previous_hash, count = _START, 0
     with path.open("rb") as file:
         for count, line in enumerate(file, start=1):
             entry = _LINE.fullmatch(line)
-            chained, body = entry.groups() if entry else (b"", b"")
-            if chained.decode() != _chained(before, body.decode("utf-8", "replace")):
+            digest, body = entry.groups() if entry else (b"", b"")
+            if digest.decode() != _chained(previous_hash, body.decode("utf-8", "replace")):
                 return Verdict(count - 1, count)
-            before = chained.decode()
+            previous_hash = digest.decode()
     return Verdict(count)
 
 
-def _chained(before: str, body: str) -> str:
-    return hashlib.sha256(f"{before}{body}".encode()).hexdigest()
+def _chained(previous_hash: str, body: str) -> str:
+    return hashlib.sha256(f"{previous_hash}{body}".encode()).hexdigest()

@@ -1,4 +1,4 @@
-"""Metrics of exchanges: requests, tokens, cost and latency; labels have no text from clients."""
+"""Request, token, cost and latency metrics. Labels never contain client-supplied text."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _Key = tuple[str, tuple[tuple[str, str], ...]]
 
 
 class Meters(Protocol):
-    """Where metrics go."""
+    """A sink for counters and histograms."""
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
         """Adds to a counter."""
@@ -34,7 +34,7 @@ class Meters(Protocol):
 
 
 class MetricsRecorder(Recorder):
-    """Turns records into metrics, and passes them on when it is flushed, once per second.
+    """Aggregates records into metrics, which are flushed once per second.
 
     Counts are exact. Histograms keep at most 1,000 values per label set between flushes.
     """
@@ -45,7 +45,7 @@ class MetricsRecorder(Recorder):
         self._values: defaultdict[_Key, list[float]] = defaultdict(list)
 
     def flush(self) -> None:
-        """Passes the collected metrics on."""
+        """Exports and resets the collected metrics."""
         counts, self._counts = self._counts, Counter()
         histograms, self._values = self._values, defaultdict(list)
         for (name, labels), amount in counts.items():
@@ -74,19 +74,19 @@ class MetricsRecorder(Recorder):
                 self._count(TOKENS, amount, {**by_project, "kind": kind})
         self._count(COST, record.cost_nano_usd, by_project)
         self._count(EXCESS, record.excess_nano_usd, by_project)
-        self._times(record, model)
-        self._findings(record)
+        self._observe_latencies(record, model)
+        self._count_findings(record)
 
-    def _times(self, record: Record, model: dict[str, str]) -> None:
+    def _observe_latencies(self, record: Record, model: dict[str, str]) -> None:
         if record.outcome != ANSWERED:
             return
         self._observe(DURATION, (record.finished - record.at) / 1_000, model)
         self._observe(FIRST_TOKEN, (record.first_token - record.at) / 1_000, model)
         if record.events > 1:
-            between = (record.finished - record.first_token) / (record.events - 1) / 1_000
-            self._observe(INTER_TOKEN, between, model)
+            interval_ms = (record.finished - record.first_token) / (record.events - 1) / 1_000
+            self._observe(INTER_TOKEN, interval_ms, model)
 
-    def _findings(self, record: Record) -> None:
+    def _count_findings(self, record: Record) -> None:
         scanned = record.scanned or {}
         for name, count in scanned.get("found", {}).items():
             # The name of a topic may contain slashes.

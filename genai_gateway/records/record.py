@@ -1,6 +1,6 @@
-"""Records of exchanges, without any of their text, and the layer that writes them.
+"""Exchange records, which contain no message content, and the layer that writes them.
 
-It is the outermost one, so every exchange is recorded once, whatever its outcome.
+This is the outermost layer, so every exchange is recorded once, whatever its outcome.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ANSWERED, REFUSED, LIMITED, FAILED, LEFT = "answered", "refused", "limited", "fa
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One exchange; times are UTC microseconds.
+    """The metadata of one exchange. Times are UTC microseconds.
 
     ``outcome`` is answered, refused, limited, failed, or left (the client disconnected).
     ``scanned`` is the report of the guardrails, None if nothing was scanned. ``estimated`` means
@@ -101,11 +101,11 @@ class Recorder(Protocol):
         ...
 
     def check(self) -> None:
-        """Raises Unavailable if it can take no more records, so that nothing may happen."""
+        """Raises Unavailable if the recorder is full, so that no request goes unrecorded."""
         return
 
     def write_due(self, now: int | None) -> None:
-        """Writes what it has held back until now; everything if ``now`` is None, at shutdown."""
+        """Writes the buffered records that are due, or all of them if ``now`` is None."""
         return
 
 
@@ -116,11 +116,11 @@ class Recorded:
         self._inner = inner
         self._recorders = tuple(recorders)
         self._clock = clock
-        self._strangers: Record | None = None
+        self._anonymous: Record | None = None
         self._next = 0
 
     async def __call__(self, exchange: Exchange) -> Reply:
-        """The reply of the layers below."""
+        """Calls the inner handler and records the outcome."""
         try:
             self._check()
             reply = await self._inner(exchange)
@@ -134,17 +134,17 @@ class Recorded:
         return self._watched(exchange, reply)
 
     def refused(self, exchange: Exchange, error: GatewayError) -> GatewayError:
-        """Records an exchange that is refused before it begins; returns its error."""
+        """Records an exchange that was rejected before it started, and returns the error."""
         self._write(exchange, error)
         return error
 
     def turned_away(
         self, request_id: str, surface: str, caller: Caller | None, error: GatewayError
     ) -> None:
-        """Records a request that never became an exchange.
+        """Records a request that was rejected before an exchange was created.
 
-        Those without a valid key are recorded once a second, with their number as ``attempts``, so
-        that strangers cannot fill the disk.
+        Unauthenticated requests are merged into one record per second, with the count in
+        ``attempts``, so that they cannot fill the disk.
         """
         now = self._clock.now()
         record = Record(
@@ -160,30 +160,30 @@ class Recorded:
             attempts=1,
         )
         if caller is None:
-            earlier = self._strangers.attempts if self._strangers else 0
-            self._strangers = replace(record, attempts=earlier + 1)
-            self._write_strangers(now)
+            earlier = self._anonymous.attempts if self._anonymous else 0
+            self._anonymous = replace(record, attempts=earlier + 1)
+            self._write_anonymous(now)
         else:
             for recorder in self._recorders:
                 recorder.record(record)
 
     def write_due(self, *, is_final: bool = False) -> None:
-        """Writes the refusals that were held back long enough, or all of them at shutdown."""
+        """Writes the buffered rejections that are due, or all of them at shutdown."""
         now = None if is_final else self._clock.now()
-        self._write_strangers(now)
+        self._write_anonymous(now)
         for recorder in self._recorders:
             recorder.write_due(now)
 
-    def _write_strangers(self, now: int | None) -> None:
-        if self._strangers is not None and (now is None or now >= self._next):
-            record, self._strangers = self._strangers, None
+    def _write_anonymous(self, now: int | None) -> None:
+        if self._anonymous is not None and (now is None or now >= self._next):
+            record, self._anonymous = self._anonymous, None
             self._next = self._clock.now() + SECOND
             for recorder in self._recorders:
                 recorder.record(record)
 
     @contextmanager
     def watching(self, exchange: Exchange) -> Iterator[None]:
-        """Records what does not pass through the layers: embeddings and token counts."""
+        """Records a request that bypasses the layers, such as an embedding or a token count."""
         try:
             self._check()
             yield

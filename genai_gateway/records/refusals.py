@@ -1,4 +1,4 @@
-"""Merges the records of a flood of refused requests, so that they cannot fill the disk."""
+"""Merges the records of rejected requests so that a flood cannot fill the disk."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ _DAY = 24 * 60 * _MINUTE
 
 
 class RefusalMerger:
-    """Keeps the first ``MOST_PER_DAY`` refusals of each key, and then one record a minute.
+    """Limits each key to one rejection record per minute once it exceeds a daily limit.
 
-    That record is the first of its minute, with the number of all of them as ``attempts``.
+    The merged record is the first of that minute, with the total count in ``attempts``.
     """
 
     def __init__(self) -> None:
-        self._day, self._kept = 0, Counter[str]()
+        self._day, self._counts = 0, Counter[str]()
         self._merged: dict[str, Record] = {}
 
     def absorbs(self, record: Record) -> bool:
-        """Whether a record was merged, so that ``due`` returns it later."""
+        """Merges a record if its key is over the limit, and returns whether it was merged."""
         if record.outcome != REFUSED or (record.model and record.error != "Forbidden"):
             return False  # guardrails have findings to report
         if record.at // _DAY > self._day:
-            self._day, self._kept = record.at // _DAY, Counter()
-        if self._kept[record.key] < MOST_PER_DAY:
-            self._kept[record.key] += 1
+            self._day, self._counts = record.at // _DAY, Counter()
+        if self._counts[record.key] < MOST_PER_DAY:
+            self._counts[record.key] += 1
             return False
         first = self._merged.get(record.key) or replace(record, attempts=0)
         attempts = first.attempts + max(record.attempts, 1)
@@ -38,7 +38,7 @@ class RefusalMerger:
         return True
 
     def due(self, now: int | None) -> list[Record]:
-        """Takes the merged records whose minute is over; all of them if ``now`` is None."""
+        """Removes and returns merged records at least a minute old, or all if ``now`` is None."""
         merged = self._merged.items()
         keys = [key for key, record in merged if now is None or now >= record.at + _MINUTE]
         return [self._merged.pop(key) for key in keys]

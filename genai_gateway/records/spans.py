@@ -1,4 +1,4 @@
-"""OpenTelemetry spans by the GenAI conventions, without any prompt or answer.
+"""OpenTelemetry spans that follow the GenAI conventions, without prompts or responses.
 
 The names in the conventions are not stable yet, so all of them are defined here.
 """
@@ -55,7 +55,7 @@ _BY_HOST = {
 class SpanRecorder(Recorder):
     """Creates spans from records, after the exchange, so that they do not slow down streams.
 
-    ``providers`` maps the names of the configuration to those of the conventions.
+    ``providers`` maps configured provider names to their OpenTelemetry names.
     """
 
     def __init__(
@@ -124,7 +124,7 @@ def _first_token_ms(record: Record) -> float:
 
 
 def conventional_name(provider: ProviderConfig) -> str:
-    """The conventional name of a public provider; any other one keeps that of the configuration."""
+    """Returns a provider's OpenTelemetry name, falling back to its configured name."""
     host = f".{urlsplit(provider.base_url).hostname or ''}"
     names = (name for domain, name in _BY_HOST.items() if host.endswith(f".{domain}"))
     return next(names, provider.name)

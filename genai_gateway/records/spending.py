@@ -1,4 +1,4 @@
-"""What was spent by whom, on which model and day: sums of the audit log, with or without limits."""
+"""Spending by caller, model and day, aggregated from the audit log regardless of limits."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.genai_gateway.clock import SECOND
 from tondo.genai_gateway.conversation import Json
 
 BY = ("day", "project", "key", "user", "model", "served")
-"""What spending can be listed by; ``served`` is the provider and its model."""
+"""The columns that spending can be grouped by. ``served`` is the provider and its model."""
 _SUMS = ("requests", "input_tokens", "output_tokens", "nano_usd")
 _DAY = 86_400 * SECOND
 _AT_ONCE = 32 * 1024 * 1024
@@ -34,9 +34,9 @@ on conflict do update set {", ".join(f"{name} = {name} + excluded.{name}" for na
 
 
 class Spending:
-    """The sums, in a file of their own that follows the audit log.
+    """Spending totals, stored in SQLite and updated incrementally from the audit log.
 
-    Only what the log has gained is read, so its size does not matter, and old files may be removed.
+    Only new records are read, so the log's size does not matter and old files can be deleted.
     """
 
     def __init__(self, path: Path, audit: Path) -> None:
@@ -46,9 +46,10 @@ class Spending:
     def totals(
         self, by: Sequence[str], since: int = 0, projects: Collection[str] | None = None
     ) -> list[Json]:
-        """The sums since the day of a time (UTC µs) by some of ``BY``, the highest cost first.
+        """Returns totals grouped by the columns in ``by``, highest cost first.
 
-        Days are numbers since 1970, and come in their order. With ``projects``, only those count.
+        Totals start on the day that contains ``since`` (UTC µs). Days are numbered from 1970 and
+        sorted chronologically. ``projects`` restricts the result to those projects.
         """
         if not self._audit.exists():
             return []
@@ -59,34 +60,34 @@ class Spending:
         if projects is not None:
             where += f" and project in ({', '.join('?' * len(projects))})"
         query = f"select {names}, {sums} from spent where {where} group by {names} order by {order}"
-        with closing(sqlite3.connect(self._path, timeout=30, isolation_level=None)) as file:
-            file.executescript(_TABLES)
-            self._follow(file)
-            file.row_factory = sqlite3.Row
-            return [dict(row) for row in file.execute(query, (since // _DAY, *(projects or ())))]
+        with closing(sqlite3.connect(self._path, timeout=30, isolation_level=None)) as db:
+            db.executescript(_TABLES)
+            self._follow(db)
+            db.row_factory = sqlite3.Row
+            return [dict(row) for row in db.execute(query, (since // _DAY, *(projects or ())))]
 
-    def _follow(self, file: sqlite3.Connection) -> None:
-        """Adds the records that are new in the log."""
+    def _follow(self, db: sqlite3.Connection) -> None:
+        """Adds new audit log records to the totals."""
         for log in sorted(self._audit.glob("*.jsonl")):
             size = log.stat().st_size
-            # Another reader may add the same records: the place is read where it is written.
-            while self._place(file, log) < size:
-                file.execute("begin immediate")
-                place = self._place(file, log)
+            # Reread the offset in the transaction, or two readers could add the same records.
+            while self._place(db, log) < size:
+                db.execute("begin immediate")
+                offset = self._place(db, log)
                 with log.open("rb") as records:
-                    records.seek(place)
+                    records.seek(offset)
                     lines = records.read(_AT_ONCE)
-                whole = lines[: lines.rfind(b"\n") + 1]
-                file.executemany(_ADD, _sums_of(whole))
-                place += len(whole)
-                file.execute("insert or replace into read_until values (?, ?)", (log.name, place))
-                file.execute("commit")
-                if not whole:
+                complete_lines = lines[: lines.rfind(b"\n") + 1]
+                db.executemany(_ADD, _sums_of(complete_lines))
+                offset += len(complete_lines)
+                db.execute("insert or replace into read_until values (?, ?)", (log.name, offset))
+                db.execute("commit")
+                if not complete_lines:
                     break
 
-    def _place(self, file: sqlite3.Connection, log: Path) -> int:
-        found = file.execute("select place from read_until where file = ?", (log.name,)).fetchone()
-        return int(found[0]) if found else 0
+    def _place(self, db: sqlite3.Connection, log: Path) -> int:
+        row = db.execute("select place from read_until where file = ?", (log.name,)).fetchone()
+        return int(row[0]) if row else 0
 
 
 def _sums_of(lines: bytes) -> Iterator[tuple[Any, ...]]:
@@ -94,11 +95,11 @@ def _sums_of(lines: bytes) -> Iterator[tuple[Any, ...]]:
     for line in lines.splitlines():
         try:
             record = orjson.loads(line)["record"]
-            of, usage = (record["at"] // _DAY, *(record[name] for name in BY[1:])), record["usage"]
-            spent = 1, usage["input"], usage["output"], record["cost_nano_usd"]
+            key, usage = (record["at"] // _DAY, *(record[name] for name in BY[1:])), record["usage"]
+            amounts = 1, usage["input"], usage["output"], record["cost_nano_usd"]
         except (orjson.JSONDecodeError, KeyError, TypeError):
-            continue  # `tondo llm audit` tells of damaged records
+            continue  # `tondo llm audit` reports corrupt records
         if not record["model"]:
-            continue  # turned away before it asked for one
-        sums[of] = [total + more for total, more in zip(sums[of], spent, strict=True)]
-    return ((*of, *total) for of, total in sums.items())
+            continue  # rejected before a model was selected
+        sums[key] = [total + amount for total, amount in zip(sums[key], amounts, strict=True)]
+    return ((*key, *total) for key, total in sums.items())

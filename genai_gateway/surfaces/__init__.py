@@ -1,4 +1,4 @@
-"""The APIs for clients: each reads requests and writes answers in one schema."""
+"""Client-facing APIs. Each surface parses requests and formats responses in one schema."""
 
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface
 

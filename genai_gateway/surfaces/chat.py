@@ -52,7 +52,7 @@ from tondo.genai_gateway.words import MODE_OF, finish_of, split_data_url
 
 MOST_CHOICES = 128
 _END = b"]}\n\n"
-# The field of a message with reasoning that its provider signed, as other gateways call it.
+# The message field for signed reasoning. Other gateways use the same name.
 SEALED = "thinking_blocks"
 
 
@@ -122,7 +122,7 @@ def _message(fields: Fields) -> Message:
     elif role in ("system", "developer", "user"):
         parts = _content(fields)
     elif role == "function":
-        # The old form of a tool's result, which only servers of this schema know.
+        # The legacy tool result format, which only OpenAI-compatible servers support.
         role, parts = "tool", (Opaque(OPENAI_CHAT, {"type": "role function", **fields.rest()}),)
         return Message("tool", parts)
     else:
@@ -146,16 +146,16 @@ def _part(fields: Fields) -> Part:
         return _image(fields.inner("image_url"), fields.rest())
     if kind == "input_audio":
         audio = fields.inner("input_audio")
-        form, base64 = f"audio/{audio.text('format')}", audio.text("data")
+        media_type, base64 = f"audio/{audio.text('format')}", audio.text("data")
         audio.done()
-        return Media("audio", media_type=form, data=base64, extra=fields.rest() or NOTHING)
+        return Media("audio", media_type=media_type, data=base64, extra=fields.rest() or NOTHING)
     return (_file(fields.data) if kind == "file" else None) or Opaque(OPENAI_CHAT, fields.data)
 
 
 def _file(data: Json) -> Media | None:
-    """A file that came with the request; None for a stored one, and for texts.
+    """Parses an inline file. Returns None for stored files and text files.
 
-    Those are read like any other field by whoever looks for secrets.
+    These stay opaque so that secret scanning reads them like any other field.
     """
     file = data.get("file")
     if not isinstance(file, dict) or (split := split_data_url(str(file.get("file_data")))) is None:
@@ -166,10 +166,12 @@ def _file(data: Json) -> Media | None:
     return Media("document", media_type=split[0], data=split[1], extra=extra or NOTHING)
 
 
-def _image(fields: Fields, more: Json) -> Media:
+def _image(fields: Fields, part_extra: Json) -> Media:
     url, detail = fields.text("url"), fields.any("detail")
     details = {"detail": detail, "image_url": fields.rest() or None}
-    extra = {name: value for name, value in details.items() if value is not None} | more or NOTHING
+    extra = {
+        name: value for name, value in details.items() if value is not None
+    } | part_extra or NOTHING
     split = split_data_url(url)
     if split is None:
         return Media("image", url=url, extra=extra)
@@ -177,7 +179,7 @@ def _image(fields: Fields, more: Json) -> Media:
 
 
 def _sealed(fields: Fields) -> list[Part]:
-    """The reasoning that another provider signed, which the gateway wrote for this client."""
+    """Parses signed reasoning that the gateway returned to the client in an earlier turn."""
     blocks = fields.each(SEALED, [])
     if blocks:
         fields.any("reasoning_content")
@@ -245,18 +247,18 @@ def _output(fields: Fields) -> tuple[OutputFormat | None, Json]:
         return OutputFormat("json"), {}
     if kind != "json_schema":
         return None, {"response_format": data}
-    whole = Fields(data, "response_format")
-    whole.any("type")
-    form = Fields(whole.any("json_schema"), "response_format.json_schema")
+    response_format = Fields(data, "response_format")
+    response_format.any("type")
+    json_schema = Fields(response_format.any("json_schema"), "response_format.json_schema")
     output = OutputFormat(
         "schema",
-        form.text("name"),
-        form.mapping("schema", {}),
-        form.flag("strict"),
-        form.text("description", ""),
+        json_schema.text("name"),
+        json_schema.mapping("schema", {}),
+        json_schema.flag("strict"),
+        json_schema.text("description", ""),
     )
-    whole.done()
-    form.done()
+    response_format.done()
+    json_schema.done()
     return output, {}
 
 
@@ -290,15 +292,15 @@ def _choice(index: int, choice: Choice) -> Json:
 
 
 def _answer_message(parts: tuple[Part, ...]) -> Json:
-    """The parts of an answer as an assistant's message."""
+    """Formats response parts as an assistant message."""
     text = "".join(part.text for part in parts if isinstance(part, Text))
     calls = list(_tool_calls(parts))
     refusal = "".join(part.text for part in parts if isinstance(part, Refusal))
     reasoning = "".join(part.text for part in parts if isinstance(part, Reasoning))
-    spoken = any(isinstance(part, Text) for part in parts)
+    has_text = any(isinstance(part, Text) for part in parts)
     data: Json = {
         "role": "assistant",
-        "content": text if spoken else None,
+        "content": text if has_text else None,
         "refusal": refusal or None,
     }
     if reasoning:
@@ -315,7 +317,7 @@ def _answer_message(parts: tuple[Part, ...]) -> Json:
 
 
 def _pages(parts: tuple[Part, ...]) -> Iterator[Page]:
-    """The pages that the texts cite, counted from the first character of all of them."""
+    """Yields the cited pages, with offsets relative to the concatenated text."""
     length = 0
     for part in parts:
         if isinstance(part, Text):
@@ -324,7 +326,7 @@ def _pages(parts: tuple[Part, ...]) -> Iterator[Page]:
 
 
 def _sealed_reasoning(part: Part) -> Json | None:
-    """Reasoning that its provider signed or encrypted, and wants back; None for any other part."""
+    """Returns the block for signed or encrypted reasoning, or None for any other part."""
     if isinstance(part, Reasoning) and part.signature:
         return {"type": "thinking", "thinking": part.text, "signature": part.signature}
     if isinstance(part, Opaque) and part.data.get("type") == "redacted_thinking":
@@ -350,11 +352,11 @@ class ChatWriter(StreamWriter):
         self._head: Json = {}
         self._prefix = b""
         self._usage: Usage | None = None
-        self._begun: set[int] = set()
+        self._started_choices: set[int] = set()
         self._thoughts: dict[int, list[str]] = {}
 
     def event(self, event: Event) -> bytes:
-        if isinstance(event, TextDelta) and event.choice in self._begun:
+        if isinstance(event, TextDelta) and event.choice in self._started_choices:
             # There is one of these per token, so the JSON around the text is prepared in advance.
             return b'%s{"index":%d,"delta":{"content":%s},"finish_reason":null}%s' % (
                 self._prefix,
@@ -386,12 +388,12 @@ class ChatWriter(StreamWriter):
         return usage + b"data: [DONE]\n\n"
 
     def _redacted(self, event: Unknown) -> bytes:
-        """Encrypted reasoning of Anthropic's schema; nothing else of another schema is written."""
+        """Encodes Anthropic's encrypted reasoning, and drops other schema-specific events."""
         block = event.data.get("content_block")
         return self._sealed(Opaque(event.schema, block)) if isinstance(block, dict) else b""
 
     def _sealed(self, part: Part, choice: int = 0) -> bytes:
-        """A whole block of sealed reasoning, which clients need not put together."""
+        """Encodes signed or encrypted reasoning as one block, so clients need not assemble it."""
         block = _sealed_reasoning(part)
         return self._chunk(Unknown(OPENAI_CHAT, {SEALED: [block]}, choice)) if block else b""
 
@@ -410,8 +412,8 @@ class ChatWriter(StreamWriter):
         if isinstance(event, Finished):
             finish = finish_of(event.stop, event.reason)
         first: Json = {}
-        if index not in self._begun:
-            self._begun.add(index)
+        if index not in self._started_choices:
+            self._started_choices.add(index)
             first = {"role": "assistant", "content": ""}
         choice = {"index": index, "delta": {**first, **_delta(event)}, "finish_reason": finish}
         return self._prefix + orjson.dumps(choice) + _END

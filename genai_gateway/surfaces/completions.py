@@ -29,9 +29,10 @@ _SEVERAL = "a prompt that is not one text"
 
 
 class CompletionsSurface(Surface):
-    """``POST /v1/completions``: each prompt is a message, for what reads and counts texts.
+    """Handles ``POST /v1/completions``. Each prompt becomes a message for scanning and counting.
 
-    Providers of the same schema get the request as it is. For others, the one prompt begins a chat.
+    Providers with the same schema get the request unchanged. Other providers get a single prompt as
+    a chat message.
     """
 
     schema = OPENAI_COMPLETIONS
@@ -40,10 +41,10 @@ class CompletionsSurface(Surface):
         fields = Fields(body)
         options = fields.inner("stream_options", {})
         prompts = _prompts(fields)
-        # A chat has room for one text only.
+        # Only a single string prompt can be translated to a chat request.
         extra = {} if len(prompts) == 1 and isinstance(prompts[0], Text) else {_SEVERAL: True}
         choices = fields.integer("n", least=1, most=MOST_CHOICES) or 1
-        # Others would be written and billed, but never seen.
+        # Extra candidates would be generated and billed, but never returned.
         fields.integer("best_of", most=choices)
         return ChatRequest(
             schema=OPENAI_COMPLETIONS,
@@ -77,32 +78,32 @@ class CompletionsSurface(Surface):
 
 
 class CompletionsWriter(ChatWriter):
-    """Writes one streamed completion, which ends like one of the chat."""
+    """Writes a streamed completion, with the same final events as a chat stream."""
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta):
-            return self._sent(_choice(event.choice, event.text, None))
+            return self._encode(_choice(event.choice, event.text, None))
         if isinstance(event, Finished):
-            return self._sent(_choice(event.choice, "", finish_of(event.stop, event.reason)))
+            return self._encode(_choice(event.choice, "", finish_of(event.stop, event.reason)))
         if isinstance(event, Started):
             self._head = _head(event.id, event.created_s, event.model)
         elif isinstance(event, UsageReported):
             self._usage = event.usage
         return b""
 
-    def _sent(self, choice: Json) -> bytes:
+    def _encode(self, choice: Json) -> bytes:
         return data_event(orjson.dumps({**self._head, "choices": [choice]}))
 
 
 def _prompts(fields: Fields) -> list[Part]:
-    """The prompts: texts, or token numbers, which only the model can read."""
+    """Parses the prompts, which are strings or lists of token IDs."""
     prompt = fields.any("prompt")
     if prompt is None:
         raise fields.missing("prompt")
     if isinstance(prompt, str) or _is_tokens(prompt):
         prompt = [prompt]
     if not isinstance(prompt, list) or not prompt:
-        raise fields.wrong("prompt", "a text or a list of texts", prompt)
+        raise fields.wrong("prompt", "a string or a list of strings", prompt)
     return [_read(each, fields) for each in prompt]
 
 
@@ -111,7 +112,7 @@ def _read(prompt: Any, fields: Fields) -> Part:
         return Text(prompt)
     if _is_tokens(prompt):
         return Opaque(OPENAI_COMPLETIONS, {"type": "token numbers", "tokens": prompt})
-    raise fields.wrong("prompt", "a text or a list of texts", prompt)
+    raise fields.wrong("prompt", "a string or a list of strings", prompt)
 
 
 def _is_tokens(prompt: Any) -> bool:
@@ -119,7 +120,7 @@ def _is_tokens(prompt: Any) -> bool:
 
 
 def _effective(settings: Json) -> Json:
-    """The settings that change the answer; clients also send those that they leave off."""
+    """Drops disabled settings, which clients send even though they have no effect."""
     return {name: value for name, value in settings.items() if value or name == "logprobs"}
 
 

@@ -14,23 +14,23 @@ _MOST_INPUTS = 2048
 
 
 def read_embedding(body: Json) -> EmbeddingRequest:
-    """A request of ``POST /v1/embeddings``. Raises BadRequest."""
+    """Parses a ``POST /v1/embeddings`` request. Raises BadRequest."""
     fields = Fields(body)
-    form = fields.text("encoding_format", "float")
-    if form not in ("float", "base64"):
-        raise fields.wrong("encoding_format", "float or base64", form)
+    encoding = fields.text("encoding_format", "float")
+    if encoding not in ("float", "base64"):
+        raise fields.wrong("encoding_format", "float or base64", encoding)
     return EmbeddingRequest(
         model=fields.text("model"),
         inputs=_inputs(fields),
         dimensions=fields.integer("dimensions", least=1),
-        base64=form == "base64",
+        base64=encoding == "base64",
         user=fields.text("user", ""),
         extra=fields.rest(),
     )
 
 
 def embedding_data(answer: EmbeddingAnswer, request: EmbeddingRequest) -> Json:
-    """The body of an answer, in the requested encoding."""
+    """Builds the response body in the requested encoding."""
     rows = [
         {"object": "embedding", "index": n, "embedding": _encoded(vector, request.base64)}
         for n, vector in enumerate(answer.vectors)
@@ -46,14 +46,14 @@ def _inputs(fields: Fields) -> tuple[str | list[int], ...]:
     if isinstance(inputs, str):
         return (inputs,)
     if not isinstance(inputs, list) or not inputs:
-        raise fields.wrong("input", "a text or a non-empty list", inputs)
+        raise fields.wrong("input", "a string or a non-empty list", inputs)
     if len(inputs) > _MOST_INPUTS:
         raise BadRequest(f"more than {_MOST_INPUTS:,} inputs: {len(inputs):,}", "", "input")
     if all(_is_token(token) for token in inputs):
         return (inputs,)
     for n, value in enumerate(inputs):
         if not (isinstance(value, str) or _tokens(value)):
-            raise fields.wrong(f"input[{n}]", "a text or a list of token numbers", value)
+            raise fields.wrong(f"input[{n}]", "a string or a list of token IDs", value)
     return tuple(inputs)
 
 

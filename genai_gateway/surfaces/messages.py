@@ -57,7 +57,7 @@ class MessagesSurface(Surface):
     schema = ANTHROPIC
 
     def read(self, body: Json, count: bool = False) -> ChatRequest:
-        """Reads a request; one that only counts tokens has no output limit. Raises BadRequest."""
+        """Parses a request. With ``count``, ``max_tokens`` is optional. Raises BadRequest."""
         fields = Fields(body)
         model = fields.text("model")
         system = _blocks(fields, "system")
@@ -96,16 +96,16 @@ class MessagesSurface(Surface):
         )
 
     def answer(self, answer: Answer, request: ChatRequest) -> Json:
-        # Only answers of other schemas come here, and this one has no room for other choices.
+        # Only translated responses get here, and Anthropic's schema supports a single choice.
         choice = answer.choices[0]
-        called = any(isinstance(part, ToolCall) for part in choice.parts)
+        has_tool_calls = any(isinstance(part, ToolCall) for part in choice.parts)
         return {
             "id": answer.id,
             "type": "message",
             "role": "assistant",
             "model": answer.model,
             "content": [block for part in choice.parts for block in _answer_blocks(part)],
-            "stop_reason": reason_of(choice.stop, called, choice.reason),
+            "stop_reason": reason_of(choice.stop, has_tool_calls, choice.reason),
             "stop_sequence": choice.stop_sequence or None,
             "usage": anthropic_counts(answer.usage or Usage()),
         }
@@ -118,7 +118,7 @@ class MessagesSurface(Surface):
 
 
 def refuse_removed(body: Json) -> None:
-    """Raises BadRequest for a field that the version 2026-10-21 of the schema no longer has."""
+    """Raises BadRequest if the body has a field that was removed in API version 2026-10-21."""
     for name in ("temperature", "top_p", "top_k"):
         if body.get(name) is not None:
             raise BadRequest(
@@ -197,14 +197,14 @@ def _tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
 def _output(fields: Fields) -> tuple[OutputFormat | None, str | None, Json]:
     """The output format, the effort, and fields that exist only in this schema."""
     config = fields.inner("output_config", {})
-    form = config.mapping("format", {}) or fields.mapping("output_format", {})
+    format_data = config.mapping("format", {}) or fields.mapping("output_format", {})
     effort = config.optional_text("effort")
     extra_output = config.rest()
     output = None
-    if form:
-        format_fields = Fields(form, "output_config.format")
+    if format_data:
+        format_fields = Fields(format_data, "output_config.format")
         if format_fields.any("type") != "json_schema":
-            raise format_fields.wrong("type", "json_schema", form.get("type"))
+            raise format_fields.wrong("type", "json_schema", format_data.get("type"))
         output = OutputFormat("schema", schema=format_fields.mapping("schema"), strict=True)
         format_fields.done()
     return output, effort, {"output_config": extra_output} if extra_output else {}
@@ -218,10 +218,10 @@ def _thinking(fields: Fields) -> tuple[int | None, Json]:
 
 
 def _stop(fields: Fields) -> tuple[str, ...]:
-    words = fields.items("stop_sequences", [])
-    if not all(isinstance(word, str) for word in words):
-        raise fields.wrong("stop_sequences", "a list of strings", words)
-    return tuple(words)
+    sequences = fields.items("stop_sequences", [])
+    if not all(isinstance(word, str) for word in sequences):
+        raise fields.wrong("stop_sequences", "a list of strings", sequences)
+    return tuple(sequences)
 
 
 def _answer_blocks(part: Part) -> Iterator[Json]:
@@ -238,7 +238,7 @@ def _answer_blocks(part: Part) -> Iterator[Json]:
 
 
 def _tool_input(arguments: str) -> Json:
-    """The arguments as an object; other text is kept under the name ``arguments``."""
+    """Parses tool arguments, wrapping anything but a JSON object in an ``arguments`` key."""
     try:
         data = orjson.loads(arguments or "{}")
     except orjson.JSONDecodeError:
@@ -256,27 +256,27 @@ class MessagesWriter(StreamWriter):
     def __init__(self) -> None:
         self._usage = Usage()
         self._next = 0
-        self._words: tuple[str, int] | None = None
+        self._text_block: tuple[str, int] | None = None
         self._tools: dict[int, int] = {}
-        self._called = False
+        self._has_tool_calls = False
         self._finished = Finished("stop")
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta):
-            return self._say("text", "text_delta", event.text)
+            return self._write_text("text", "text_delta", event.text)
         if isinstance(event, ToolDelta):
             delta = {"type": "input_json_delta", "partial_json": event.arguments}
             return _delta(self._tools[event.index], delta)
         if isinstance(event, Started):
             return self._start(event)
-        return self._rare(event)
+        return self._write_other(event)
 
     def end(self) -> bytes:
         finished = self._finished
         delta = {
             "type": "message_delta",
             "delta": {
-                "stop_reason": reason_of(finished.stop, self._called, finished.reason),
+                "stop_reason": reason_of(finished.stop, self._has_tool_calls, finished.reason),
                 "stop_sequence": finished.stop_sequence or None,
             },
             "usage": anthropic_counts(self._usage),
@@ -286,9 +286,9 @@ class MessagesWriter(StreamWriter):
     def problem(self, error: GatewayError, request_id: str) -> bytes:
         return named_event("error", orjson.dumps(anthropic_problem(error, request_id)))
 
-    def _rare(self, event: Event) -> bytes:
+    def _write_other(self, event: Event) -> bytes:
         if isinstance(event, RefusalDelta):
-            return self._say("text", "text_delta", event.text)
+            return self._write_text("text", "text_delta", event.text)
         if isinstance(event, ReasoningDelta):
             return self._think(event)
         if isinstance(event, ToolStarted):
@@ -318,35 +318,35 @@ class MessagesWriter(StreamWriter):
         }
         return _event({"type": "message_start", "message": message})
 
-    def _say(self, kind: str, delta: str, text: str) -> bytes:
-        begun, index = self._open_words(kind)
+    def _write_text(self, kind: str, delta: str, text: str) -> bytes:
+        prefix, index = self._open_words(kind)
         if not text:
-            return begun
+            return prefix
         name = "thinking" if kind == "thinking" else "text"
-        return begun + _delta(index, {"type": delta, name: text})
+        return prefix + _delta(index, {"type": delta, name: text})
 
     def _think(self, event: ReasoningDelta) -> bytes:
-        text = self._say("thinking", "thinking_delta", event.text)
+        text = self._write_text("thinking", "thinking_delta", event.text)
         if not event.signature:
             return text
         _, index = self._open_words("thinking")
         signed = _delta(index, {"type": "signature_delta", "signature": event.signature})
-        return text + signed + self._close_words()
+        return text + signed + self._close_text()
 
     def _open_words(self, kind: str) -> tuple[bytes, int]:
-        """The open block of text, or a new one with the bytes that open it."""
-        if self._words is not None and self._words[0] == kind:
-            return b"", self._words[1]
-        closed = self._close_words()
+        """Opens a text or thinking block if needed. Returns the bytes to send and its index."""
+        if self._text_block is not None and self._text_block[0] == kind:
+            return b"", self._text_block[1]
+        closed = self._close_text()
         block: Json = {"type": "text", "text": ""}
         if kind == "thinking":
             block = {"type": "thinking", "thinking": "", "signature": ""}
         opened, index = self._open(block)
-        self._words = kind, index
+        self._text_block = kind, index
         return closed + opened, index
 
     def _start_tool(self, event: ToolStarted) -> bytes:
-        closed, self._called = self._close_words(), True
+        closed, self._has_tool_calls = self._close_text(), True
         block = {**event.extra, "type": "tool_use", "id": event.id, "name": event.name, "input": {}}
         opened, self._tools[event.index] = self._open(block)
         return closed + opened
@@ -357,14 +357,14 @@ class MessagesWriter(StreamWriter):
         event = {"type": "content_block_start", "index": index, "content_block": block}
         return _event(event), index
 
-    def _close_words(self) -> bytes:
-        if self._words is None:
+    def _close_text(self) -> bytes:
+        if self._text_block is None:
             return b""
-        index, self._words = self._words[1], None
+        index, self._text_block = self._text_block[1], None
         return _event({"type": "content_block_stop", "index": index})
 
     def _close_all(self) -> bytes:
-        closed = self._close_words()
+        closed = self._close_text()
         for index in self._tools.values():
             closed += _event({"type": "content_block_stop", "index": index})
         self._tools = {}

@@ -25,7 +25,7 @@ Kind = Literal["chat", "embeddings", "rerank", "count", "models", "health"]
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One path: its kind of request, its surface, and the scope that a key needs for it."""
+    """An API endpoint: its request kind, surface and required key scope."""
 
     kind: Kind
     name: str
@@ -35,7 +35,7 @@ class Endpoint:
     anthropic: bool = False
 
     def read(self, headers: Mapping[str, str], body: Json) -> Json:
-        """The body, with the beta features that a header names.
+        """Returns the body with the ``anthropic-beta`` header merged in.
 
         Raises BadRequest for an unsupported version, or a field that the version no longer has.
         """
@@ -43,12 +43,12 @@ class Endpoint:
             return body
         version = headers.get("anthropic-version", "")
         if version not in ANTHROPIC_VERSIONS:
-            what = (
+            message = (
                 f"anthropic-version {version!r} is not supported"
                 if version
                 else ("the header anthropic-version is missing")
             )
-            raise BadRequest(what, f"Send anthropic-version: {' or '.join(ANTHROPIC_VERSIONS)}.")
+            raise BadRequest(message, f"Send anthropic-version: {' or '.join(ANTHROPIC_VERSIONS)}.")
         if version != ANTHROPIC_VERSIONS[0]:
             refuse_removed(body)
         betas = headers.get(BETA, "")

@@ -1,4 +1,4 @@
-"""The surface for reranking, which has the form of Cohere's, Jina's, vLLM's and llama.cpp's."""
+"""The rerank surface, compatible with Cohere, Jina, vLLM and llama.cpp."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ _MOST_DOCUMENTS = 1000
 
 
 def read_rerank(body: Json) -> RerankRequest:
-    """A request of ``POST /v1/rerank``. Raises BadRequest."""
+    """Parses a ``POST /v1/rerank`` request. Raises BadRequest."""
     fields = Fields(body)
     query, documents = fields.text("query"), fields.items("documents")
     if not documents:
         raise fields.wrong("documents", "a non-empty list", documents)
     if len(documents) > _MOST_DOCUMENTS:
-        what = f"more than {_MOST_DOCUMENTS:,} documents: {len(documents):,}"
-        raise BadRequest(what, "Send several requests.", "documents")
+        message = f"more than {_MOST_DOCUMENTS:,} documents: {len(documents):,}"
+        raise BadRequest(message, "Send several requests.", "documents")
     texts = [_text(fields, number, document) for number, document in enumerate(documents)]
     return RerankRequest(
         model=fields.text("model"),
@@ -31,7 +31,7 @@ def read_rerank(body: Json) -> RerankRequest:
 
 
 def rerank_data(answer: RerankAnswer, request: RerankRequest, id_: str) -> Json:
-    """The body of an answer: the most relevant documents first."""
+    """Builds the response body, with the most relevant documents first."""
     ranked = sorted(enumerate(answer.scores), key=lambda each: -each[1])[: request.top]
     results: list[Json] = [{"index": n, "relevance_score": score} for n, score in ranked]
     if request.returns_documents:
@@ -44,5 +44,5 @@ def rerank_data(answer: RerankAnswer, request: RerankRequest, id_: str) -> Json:
 def _text(fields: Fields, number: int, document: Any) -> str:
     text = document.get("text") if isinstance(document, dict) else document
     if not isinstance(text, str):
-        raise fields.wrong(f"documents[{number}]", "a text", document)
+        raise fields.wrong(f"documents[{number}]", "a string", document)
     return text

@@ -1,7 +1,7 @@
-"""Tools that only the Responses schema has: functions in namespaces, and tools that take a text.
+"""Tools specific to the Responses schema: namespaced functions and free-text custom tools.
 
-Models behind other schemas know each of them as a function with one name, and clients get their
-calls back in the form that they declared. Codex declares both kinds.
+Other schemas see them as plain functions, and calls are converted back to the form that the client
+declared. Codex uses both kinds.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.surfaces.surface import read_tool
 
-# The one argument of a tool that takes a text.
+# The only argument of a custom tool.
 _INPUT = "input"
 _TEXT = {"type": "object", "properties": {_INPUT: {"type": "string"}}, "required": [_INPUT]}
 
 
 @dataclass(frozen=True, slots=True)
 class _Declared:
-    """How a client declared a function."""
+    """A tool as the client declared it."""
 
     name: str
     namespace: str = ""
@@ -56,41 +56,41 @@ def read_tools(fields: Fields) -> Iterator[Tool | Opaque]:
 
 
 def read_call(fields: Fields) -> ToolCall:
-    """An earlier call of a function. Raises BadRequest."""
+    """Parses a function call from an earlier turn. Raises BadRequest."""
     namespace = fields.text("namespace", "")
     call_id, name, arguments = map(fields.text, ("call_id", "name", "arguments"))
     return ToolCall(call_id, _joined(namespace, name), arguments)
 
 
 def read_text_call(fields: Fields) -> ToolCall:
-    """An earlier call of a tool that takes a text. Raises BadRequest."""
+    """Parses a custom tool call from an earlier turn. Raises BadRequest."""
     call_id, name, text = map(fields.text, ("call_id", "name", "input"))
     return ToolCall(call_id, name, orjson.dumps({_INPUT: text}).decode())
 
 
 class ClientTools:
-    """The functions that a client declared in another form than models know them."""
+    """Maps plain functions back to the client's namespaced and custom tools."""
 
     def __init__(self, document: Extra) -> None:
         self._declared = dict(_declared(document))
 
     def takes_text(self, name: str) -> bool:
-        """Whether a function is a tool that takes a text."""
+        """Whether a function represents a custom tool with free-text input."""
         return name in self._declared and self._declared[name].takes_text
 
     def item(self, call: Json) -> Json:
         """A call as an output item in the client's form."""
-        known = self._declared.get(call.get("name", ""))
-        if known is None:
+        declaration = self._declared.get(call.get("name", ""))
+        if declaration is None:
             return call
-        if not known.takes_text:
-            return {**call, "name": known.name, "namespace": known.namespace}
+        if not declaration.takes_text:
+            return {**call, "name": declaration.name, "namespace": declaration.namespace}
         rest = {name: value for name, value in call.items() if name != "arguments"}
         return {**rest, "type": "custom_tool_call", "input": text_in(call["arguments"])}
 
 
 def text_in(arguments: str) -> str:
-    """The text in the arguments of a call; all of them if the model wrote something else."""
+    """Returns a call's ``input`` string, or the raw arguments if there is none."""
     try:
         data: Any = orjson.loads(arguments)
     except orjson.JSONDecodeError:
@@ -100,17 +100,17 @@ def text_in(arguments: str) -> str:
 
 
 def _joined(namespace: str, name: str) -> str:
-    """The one name of a function, at most as long as every provider permits."""
+    """Joins a namespace and a name, truncated to the 64 characters that all providers allow."""
     return f"{namespace.rstrip('_')}__{name}"[-64:] if namespace else name
 
 
 def _function(tool: Fields) -> Tool:
-    """A function for a tool that takes a text, with its grammar in the description."""
-    described, form = tool.text("description", ""), tool.mapping("format", {})
-    grammar = form.get("definition")
+    """Converts a custom tool to a function, with its grammar in the description."""
+    text, spec = tool.text("description", ""), tool.mapping("format", {})
+    grammar = spec.get("definition")
     if grammar:
-        described += f"\n\nThe input must follow this {form.get('syntax', '')} grammar:\n{grammar}"
-    return Tool(tool.text("name"), described.strip(), _TEXT, extra=tool.rest())
+        text += f"\n\nThe input must follow this {spec.get('syntax', '')} grammar:\n{grammar}"
+    return Tool(tool.text("name"), text.strip(), _TEXT, extra=tool.rest())
 
 
 def _declared(document: Mapping[str, Any]) -> Iterator[tuple[str, _Declared]]:

@@ -1,6 +1,6 @@
 """The OpenAI Responses surface.
 
-The gateway stores no conversations, and refuses fields that refer to one.
+The gateway stores no conversations, and rejects fields that refer to one.
 """
 
 from __future__ import annotations
@@ -96,10 +96,10 @@ class ResponsesSurface(Surface):
         messages = _input(fields)
         if instructions:
             messages.insert(0, Message("system", (Text(instructions),)))
-        form, reasoning = fields.inner("text", {}), fields.inner("reasoning", {})
+        text_config, reasoning = fields.inner("text", {}), fields.inner("reasoning", {})
         choice, extra_choice = _tool_choice(fields.any("tool_choice"))
-        effort, output = reasoning.optional_text("effort"), _output(form)
-        extra_settings = {"text": form.rest(), "reasoning": reasoning.rest()}
+        effort, output = reasoning.optional_text("effort"), _output(text_config)
+        extra_settings = {"text": text_config.rest(), "reasoning": reasoning.rest()}
         return ChatRequest(
             schema=OPENAI_RESPONSES,
             model=model,
@@ -121,7 +121,7 @@ class ResponsesSurface(Surface):
         )
 
     def answer(self, answer: Answer, request: ChatRequest) -> Json:
-        # The schema has no room for other choices.
+        # The schema supports only one choice.
         choice = answer.choices[0]
         tools = ClientTools(request.document)
         output = [tools.item(item) for item in _output_items(choice, answer.id)]
@@ -149,7 +149,7 @@ def _input(fields: Fields) -> list[Message]:
     if not items:
         raise fields.missing("input")
     if not isinstance(items, list):
-        raise fields.wrong("input", "a text or a list", items)
+        raise fields.wrong("input", "a string or a list", items)
     messages: list[Message] = []
     for n, data in enumerate(items):
         message = _item(Fields(data, f"input[{n}]"))
@@ -187,7 +187,7 @@ def _message(fields: Fields) -> Message:
 
 
 def _unnamed(fields: Fields) -> Extra:
-    """The remaining fields of an item, without those that refer to a stored one."""
+    """Returns an item's unread fields, without a stored item's ``id`` and ``status``."""
     fields.any("id"), fields.any("status")
     return fields.rest() or NOTHING
 
@@ -228,7 +228,7 @@ def _reasoning(data: Json) -> Part:
     """Reasoning that the gateway wrote (see ``_reasoning_item``), or OpenAI's own."""
     sealed = data.get("encrypted_content")
     if not sealed:
-        # The content is the whole of it, if the client has it.
+        # Prefer the full reasoning to its summary.
         name = "content" if data.get("content") else "summary"
         parts = Fields(data, "reasoning").items(name, [])
         return Reasoning("".join(Fields(part, name).text("text", "") for part in parts))
@@ -253,8 +253,8 @@ def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     raise Fields({}).wrong("tool_choice", "auto, none, required or an object", value)
 
 
-def _output(form: Fields) -> OutputFormat | None:
-    data = Fields(form.mapping("format", {"type": "text"}), "text.format")
+def _output(text_config: Fields) -> OutputFormat | None:
+    data = Fields(text_config.mapping("format", {"type": "text"}), "text.format")
     kind = data.text("type")
     if kind == "text":
         return None
@@ -403,13 +403,13 @@ def _tool_data(tool: Tool | Opaque) -> Json:
 class _Item:
     """An output item that is being written; ``kind`` is text, refusal, tool or reasoning.
 
-    ``place`` has the fields of events that say which text they are about.
+    ``location`` holds the fields that identify this item in events.
     """
 
     kind: str
     index: int
     id: str
-    place: Json
+    location: Json
     call_id: str = ""
     name: str = ""
     signature: str = ""
@@ -452,7 +452,7 @@ class ResponsesWriter(StreamWriter):
         self._head: Json = {}
         self._number = 0
         self._items: list[_Item] = []
-        self._words: _Item | None = None
+        self._text_item: _Item | None = None
         self._calls: dict[int, _Item] = {}
         self._done: dict[int, Json] = {}
         self._usage: Usage | None = None
@@ -460,14 +460,14 @@ class ResponsesWriter(StreamWriter):
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta):
-            return b"".join(self._say("text", event.text))
+            return b"".join(self._write_text("text", event.text))
         if isinstance(event, ToolDelta):
-            return self._more(self._calls[event.index], event.arguments)
+            return self._write_delta(self._calls[event.index], event.arguments)
         if isinstance(event, Native):
-            # What follows a provider's own events goes on with their numbers.
+            # Continue from the provider's sequence number.
             self._number = orjson.loads(event.data).get("sequence_number", -1) + 1
             return b""
-        return b"".join(self._rare(event))
+        return b"".join(self._write_other(event))
 
     def end(self) -> bytes:
         closed = b"".join(self._close_all())
@@ -481,21 +481,21 @@ class ResponsesWriter(StreamWriter):
         data = {"code": body["code"], "message": body["message"], "param": body["param"]}
         return self._event("error", {**data, "error": body})
 
-    def _rare(self, event: Event) -> Iterator[bytes]:
+    def _write_other(self, event: Event) -> Iterator[bytes]:
         if isinstance(event, Started):
             yield from self._start(event)
         elif isinstance(event, RefusalDelta):
-            yield from self._say("refusal", event.text)
+            yield from self._write_text("refusal", event.text)
         elif isinstance(event, ReasoningDelta):
-            yield from self._say("reasoning", event.text)
-            if event.signature and self._words is not None:
-                self._words.signature += event.signature
-                yield from self._close_words()
+            yield from self._write_text("reasoning", event.text)
+            if event.signature and self._text_item is not None:
+                self._text_item.signature += event.signature
+                yield from self._close_text()
         elif isinstance(event, ToolStarted):
-            yield from self._close_words()
-            call = self._calls[event.index] = self._new("tool")
+            yield from self._close_text()
+            call = self._calls[event.index] = self._create_item("tool")
             call.call_id, call.name, call.extra = event.id, event.name, event.extra
-            yield self._added(call)
+            yield self._item_added_event(call)
         elif isinstance(event, Cited):
             yield from self._cite(event)
         elif isinstance(event, UsageReported):
@@ -510,29 +510,29 @@ class ResponsesWriter(StreamWriter):
         yield self._event("response.created", {"response": head})
         yield self._event("response.in_progress", {"response": head})
 
-    def _say(self, kind: str, text: str) -> Iterator[bytes]:
-        if self._words is None or self._words.kind != kind:
-            yield from self._close_words()
-            self._words = self._new(kind)
-            yield self._added(self._words)
-            yield self._part("added", self._words)
+    def _write_text(self, kind: str, text: str) -> Iterator[bytes]:
+        if self._text_item is None or self._text_item.kind != kind:
+            yield from self._close_text()
+            self._text_item = self._create_item(kind)
+            yield self._item_added_event(self._text_item)
+            yield self._part("added", self._text_item)
         if text:
-            yield self._more(self._words, text)
+            yield self._write_delta(self._text_item, text)
 
     def _cite(self, event: Cited) -> Iterator[bytes]:
-        """Adds pages to the open text, in which they count from its own first character."""
-        yield from self._say("text", "")
-        item = self._words
+        """Adds citations to the open text item, with offsets relative to that item."""
+        yield from self._write_text("text", "")
+        item = self._text_item
         assert item is not None
-        before = sum(len(each.text) for each in self._items[: item.index] if each.kind == "text")
+        offset = sum(len(each.text) for each in self._items[: item.index] if each.kind == "text")
         for number, page in enumerate(event.pages, len(item.pages)):
-            annotation = page.after(-before).annotation()
+            annotation = page.after(-offset).annotation()
             item.pages.append(annotation)
-            place: Json = {"item_id": item.id, "output_index": item.index, "content_index": 0}
-            place |= {"annotation_index": number, "annotation": annotation}
-            yield self._event("response.output_text.annotation.added", place)
+            data: Json = {"item_id": item.id, "output_index": item.index, "content_index": 0}
+            data |= {"annotation_index": number, "annotation": annotation}
+            yield self._event("response.output_text.annotation.added", data)
 
-    def _new(self, kind: str) -> _Item:
+    def _create_item(self, kind: str) -> _Item:
         prefix = {"tool": "fc", "reasoning": "rs"}.get(kind, "msg")
         index = len(self._items)
         id_ = f"{prefix}_{self._head.get('id', '')}_{index}"
@@ -540,42 +540,42 @@ class ResponsesWriter(StreamWriter):
         self._items.append(item)
         return item
 
-    def _added(self, item: _Item) -> bytes:
+    def _item_added_event(self, item: _Item) -> bytes:
         data = {"output_index": item.index, "item": self._tools.item(item.data("in_progress"))}
         return self._event("response.output_item.added", data)
 
-    def _more(self, item: _Item, text: str) -> bytes:
+    def _write_delta(self, item: _Item, text: str) -> bytes:
         item.words.append(text)
         if item.kind == "tool" and self._tools.takes_text(item.name):
-            # Pieces of JSON are no pieces of the text in it.
+            # The text cannot be extracted from partial JSON, so it is sent when the call ends.
             return b""
-        return self._event(_DELTA[item.kind], {**item.place, "delta": text})
+        return self._event(_DELTA[item.kind], {**item.location, "delta": text})
 
-    def _part(self, what: str, item: _Item) -> bytes:
-        place = {name: value for name, value in item.place.items() if name != "logprobs"}
+    def _part(self, stage: str, item: _Item) -> bytes:
+        location = {name: value for name, value in item.location.items() if name != "logprobs"}
         kind = "reasoning_summary" if item.kind == "reasoning" else "content"
-        return self._event(f"response.{kind}_part.{what}", {**place, "part": item.part()})
+        return self._event(f"response.{kind}_part.{stage}", {**location, "part": item.part()})
 
-    def _close_words(self) -> Iterator[bytes]:
-        item, self._words = self._words, None
+    def _close_text(self) -> Iterator[bytes]:
+        item, self._text_item = self._text_item, None
         if item is None:
             return
         content = "refusal" if item.kind == "refusal" else "text"
         name = _DELTA[item.kind].removesuffix("delta") + "done"
-        yield self._event(name, {**item.place, content: item.text})
+        yield self._event(name, {**item.location, content: item.text})
         yield self._part("done", item)
         yield self._finish(item)
 
     def _close_all(self) -> Iterator[bytes]:
-        yield from self._close_words()
+        yield from self._close_text()
         for call in self._calls.values():
             if self._tools.takes_text(call.name):
                 text, name = text_in(call.text), "response.custom_tool_call_input"
-                yield self._event(f"{name}.delta", {**call.place, "delta": text})
-                yield self._event(f"{name}.done", {**call.place, "input": text})
+                yield self._event(f"{name}.delta", {**call.location, "delta": text})
+                yield self._event(f"{name}.done", {**call.location, "input": text})
             else:
-                done = {**call.place, "name": call.name, "arguments": call.text}
-                yield self._event("response.function_call_arguments.done", done)
+                data = {**call.location, "name": call.name, "arguments": call.text}
+                yield self._event("response.function_call_arguments.done", data)
             yield self._finish(call)
         self._calls = {}
 
@@ -585,6 +585,6 @@ class ResponsesWriter(StreamWriter):
         return self._event("response.output_item.done", data)
 
     def _event(self, name: str, data: Json) -> bytes:
-        whole = {"type": name, "sequence_number": self._number, **data}
+        payload = {"type": name, "sequence_number": self._number, **data}
         self._number += 1
-        return named_event(name, orjson.dumps(whole))
+        return named_event(name, orjson.dumps(payload))

@@ -1,4 +1,4 @@
-"""The port of a chat surface, and what the surfaces share."""
+"""The chat surface interface and helpers shared by its implementations."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tondo.genai_gateway.sse import data_event, event_as_sent, named_event
 
 _TIMES = {OPENAI_CHAT: "created", OPENAI_COMPLETIONS: "created", OPENAI_RESPONSES: "created_at"}
 _DONE = b"[DONE]", data_event(b"[DONE]")
-# The word in the last event of a stream, and that event, which some servers leave out.
+# Each schema's end-of-stream marker and terminating event, which some servers omit.
 _LAST = {
     OPENAI_CHAT: _DONE,
     OPENAI_COMPLETIONS: _DONE,
@@ -37,23 +37,23 @@ _LAST = {
 
 
 class StreamWriter(Protocol):
-    """Writes one streamed answer as server-sent events."""
+    """Writes a streamed response as server-sent events."""
 
     def event(self, event: Event) -> bytes:
         """The bytes for an event; empty if the client needs none."""
         ...
 
     def end(self) -> bytes:
-        """The bytes after a complete answer."""
+        """Returns the bytes that terminate a successful stream."""
         ...
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
-        """The last bytes of an answer that ends with an error, which the official clients raise."""
+        """Encodes a final error event, which the official clients raise as an exception."""
         return data_event(orjson.dumps(openai_problem(error, request_id)))
 
 
 class Surface(Protocol):
-    """One schema for clients: it reads requests, and writes answers, streams and errors."""
+    """A client-facing API that parses requests and formats responses, streams and errors."""
 
     schema: str
 
@@ -62,11 +62,11 @@ class Surface(Protocol):
         ...
 
     def answer(self, answer: Answer, request: ChatRequest) -> Json:
-        """The body of a complete answer."""
+        """Builds the body of a non-streaming response."""
         ...
 
     def writer(self, request: ChatRequest) -> StreamWriter:
-        """A writer for the streamed answer to a request."""
+        """Creates a writer for the request's streamed response."""
         ...
 
     def problem(self, error: GatewayError, request_id: str) -> Json:
@@ -75,7 +75,7 @@ class Surface(Protocol):
 
 
 def read_tool(fields: Fields, schema: str, default: Json | None = None) -> Tool:
-    """A function; the field ``schema`` describes its parameters. Raises BadRequest."""
+    """Parses a function tool. ``schema`` names its parameters field. Raises BadRequest."""
     return Tool(
         fields.text("name"),
         fields.text("description", ""),
@@ -88,7 +88,7 @@ def read_tool(fields: Fields, schema: str, default: Json | None = None) -> Tool:
 def read_content(
     fields: Fields, name: str, read_part: Callable[[Fields], Part], items: str = "parts"
 ) -> tuple[Part, ...]:
-    """A field with a text or a list of ``items``, which may be missing. Raises BadRequest."""
+    """Parses an optional field that holds a string or a list of parts. Raises BadRequest."""
     content = fields.any(name)
     if content is None:
         return ()
@@ -96,14 +96,14 @@ def read_content(
         return (Text(content),)
     if not isinstance(content, list):
         raise fields.wrong(name, f"a string or a list of {items}", content)
-    place = fields.place(name)
-    return tuple(read_part(Fields(data, f"{place}[{n}]")) for n, data in enumerate(content))
+    path = fields.place(name)
+    return tuple(read_part(Fields(data, f"{path}[{n}]")) for n, data in enumerate(content))
 
 
 def native_answer(answer: Answer, schema: str) -> Json | None:
-    """The provider's own document, with a name and a time if it has none.
+    """Returns the provider's response body, filling in a missing ID, model or timestamp.
 
-    None if the provider speaks another schema than the client.
+    Returns None if the provider and the client use different schemas.
     """
     if answer.schema != schema or not answer.document:
         return None
@@ -115,7 +115,7 @@ def native_answer(answer: Answer, schema: str) -> Json | None:
 
 
 class NativeWriter:
-    """Writes one streamed answer as it came; ``writer`` writes errors."""
+    """Forwards a provider's stream unchanged, using ``writer`` only for errors."""
 
     def __init__(self, schema: str, writer: StreamWriter) -> None:
         self._mark, self._end = _LAST.get(schema, (b"", b""))
@@ -124,7 +124,7 @@ class NativeWriter:
         self._latest = b""
 
     def event(self, event: Event) -> bytes:
-        """The bytes of a native event; nothing for what the gateway read in it."""
+        """Encodes a native event. Parsed events produce no output."""
         if type(event) is not Native:
             return b""
         data = self._latest = event.data
@@ -133,11 +133,11 @@ class NativeWriter:
         return b"data: %b\n\n" % data
 
     def end(self) -> bytes:
-        """The last event, if the provider left it out."""
+        """Returns the terminating event if the provider omitted it."""
         return b"" if self._mark in self._latest else self._end
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
-        """The last bytes of an answer that ends with an error."""
+        """Encodes the error event that terminates a failed stream."""
         if self._numbered:
             self._writer.event(Native(b"", self._latest))
         return self._writer.problem(error, request_id)

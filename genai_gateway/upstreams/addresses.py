@@ -50,7 +50,7 @@ def checked_base_url(url: str, private: bool) -> str:
     if parts.username or parts.query or parts.fragment:
         raise ConfigurationError(
             f"the base URL for {parts.hostname} has more than a scheme, a host and a path",
-            "Remove the rest, and give secrets by reference.",
+            "Remove any credentials, query and fragment. Pass secrets as env:NAME or file:PATH.",
         )
     if not _host_allowed(parts.hostname, private):
         raise ConfigurationError(

@@ -1,4 +1,4 @@
-"""The port to one provider, and its implementation for providers behind HTTP."""
+"""The provider backend interface and its HTTP implementation."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ _NO_SUCH_PATH = frozenset({404, 405, 501})
 _SHORTEST_SECRET = 16
 _LONGEST_FAILURE = 600
 _LAST_MOMENT_S = 2**53
-# What every chunk of a chat completion repeats.
+# Fields repeated in every chat completion chunk.
 _HEAD = frozenset(
     {"created", "id", "model", "object", "obfuscation", "service_tier", "system_fingerprint"}
 )
@@ -70,36 +70,36 @@ class Turn(Protocol):
     limits: Mapping[str, str] = NOTHING
 
     async def answer(self) -> Answer:
-        """The complete answer. Raises UpstreamFailed."""
+        """Sends the request and returns the complete response. Raises UpstreamFailed."""
         ...
 
     def events(self) -> Stream:
-        """The answer as a stream. Raises UpstreamFailed, also if the stream is incomplete."""
+        """Streams the response. Raises UpstreamFailed if the stream fails or is incomplete."""
         ...
 
 
 class Backend(Protocol):
-    """One provider."""
+    """The interface for sending requests to a provider."""
 
     def turn(self, request: ChatRequest, model: str) -> Turn:
         """Translates a request, without sending it. Raises CannotTranslate."""
         ...
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
-        """Embeddings. Raises CannotTranslate, UpstreamFailed."""
+        """Computes embeddings. Raises CannotTranslate or UpstreamFailed."""
         ...
 
     async def rerank(self, request: RerankRequest, model: str) -> RerankAnswer:
-        """The relevance of documents. Raises CannotTranslate, UpstreamFailed."""
-        raise CannotTranslate("this model cannot rerank", "Use another one.")
+        """Scores documents by relevance. Raises CannotTranslate or UpstreamFailed."""
+        raise CannotTranslate("this model cannot rerank", "Use another model.")
 
     async def count(self, request: ChatRequest, model: str) -> int | None:
-        """The tokens of a request as the provider counts them; None if it does not."""
+        """Returns the provider's token count for a request, or None if unsupported."""
         return None
 
 
 class RemoteBackend(Backend):
-    """A provider behind HTTP: the adapter translates, the upstream sends."""
+    """A backend that translates requests with an adapter and sends them over HTTP."""
 
     def __init__(
         self,
@@ -116,9 +116,9 @@ class RemoteBackend(Backend):
         self._base_url = base_url
         self._clock = clock
         secret, headers = secret or Secret(), headers or {}
-        # Headers of the configuration may be secrets, too, unless they are as short as a version.
-        long = [Secret(value) for value in headers.values() if len(value) >= _SHORTEST_SECRET]
-        self._secrets = (secret, *long)
+        # Configured headers may hold secrets too. Short values, such as versions, are exempt.
+        secrets = [Secret(value) for value in headers.values() if len(value) >= _SHORTEST_SECRET]
+        self._secrets = (secret, *secrets)
         self._authentication = authentication
         self._headers = {
             **adapter.headers("" if authentication else secret.value),
@@ -172,11 +172,11 @@ class RemoteBackend(Backend):
         try:
             yield
         except UpstreamFailed as failure:
-            what, *between, _ = failure.args
-            what = self._hide(what)[:_LONGEST_FAILURE]
+            message, *other_args, _ = failure.args
+            message = self._hide(message)[:_LONGEST_FAILURE]
             error = orjson.loads(self._hide(orjson.dumps(failure.details.error).decode()))
             details = replace(failure.details, schema=self._adapter.schema, error=error)
-            args = (what, *between, details)
+            args = (message, *other_args, details)
             raise type(failure)(*args) from None
 
     def _hide(self, text: str) -> str:
@@ -185,7 +185,7 @@ class RemoteBackend(Backend):
         return self._authentication.hide(text) if self._authentication else text
 
     async def whole(self, call: Call) -> tuple[Json, Mapping[str, str]]:
-        """Sends a call; returns the JSON object in its answer and the headers."""
+        """Sends a call and returns the response's JSON body and headers."""
         response = await self._post(call)
         try:
             return _object(await response.read()), response.headers
@@ -238,7 +238,7 @@ class RemoteBackend(Backend):
 
 
 class RemoteTurn(Turn):
-    """One request to a provider behind HTTP."""
+    """A chat request to an HTTP provider."""
 
     def __init__(
         self,
@@ -270,7 +270,7 @@ class RemoteTurn(Turn):
             self.limits = limits_in(response.headers)
             reader, parser = self._adapter.reader(self._request), self._adapter.parser()
             same_schema = self._request.schema == (self._call.schema or self._adapter.schema)
-            quiet = not self._request.stream_usage
+            omit_usage = not self._request.stream_usage
             try:
                 chunks = response.chunks()
                 while (chunk := await _next(chunks, reader.complete)) is not None:
@@ -280,7 +280,7 @@ class RemoteTurn(Turn):
                             parsed = _events(reader, name, data)
                             events += parsed
                             native = reader.amended or data
-                            if quiet and any(type(event) is UsageReported for event in parsed):
+                            if omit_usage and any(type(event) is UsageReported for event in parsed):
                                 native = _without_usage(native)
                             if same_schema and native:
                                 events.append(Native(name, native))
@@ -289,17 +289,17 @@ class RemoteTurn(Turn):
                         if events:
                             yield events
                         raise
-                    # An empty list is a sign of life, such as a ping or a comment.
+                    # An empty list is a heartbeat, such as a ping or a comment.
                     yield events
                 if not reader.complete:
                     raise UpstreamFailed(
-                        "the upstream's stream ended before the answer was complete"
+                        "the upstream's stream ended before the response was complete"
                     )
             finally:
                 response.close()
 
     async def _send(self, send: Callable[[Call], Awaitable[_Parsed]]) -> _Parsed:
-        """Sends the call, or the one for servers that do not have its path."""
+        """Sends the call, using its fallback if the server does not support the path."""
         try:
             return await send(self._call)
         except UpstreamFailed as failure:
@@ -310,7 +310,7 @@ class RemoteTurn(Turn):
 
 
 def _without_usage(data: bytes) -> bytes:
-    """A chunk of a client that did not ask for the usage: empty if there is nothing else in it."""
+    """Removes usage from a chunk. Returns empty bytes if no other content remains."""
     chunk = orjson.loads(data)
     chunk.pop("usage", None)
     content = {name for name, value in chunk.items() if value} - _HEAD
@@ -341,7 +341,7 @@ def _object(body: bytes) -> Json:
     if isinstance(data, list) and len(data) == 1:
         data = data[0]
     if not isinstance(data, dict):
-        raise UpstreamFailed("the upstream's answer is not a JSON object")
+        raise UpstreamFailed("the upstream's response is not a JSON object")
     return data
 
 
@@ -376,7 +376,7 @@ def _check_time(seconds: int) -> None:
 
 
 def _readable(answer: Answer) -> Answer:
-    """Checks a complete answer in the same way, and returns it."""
+    """Validates a complete response's timestamp and text types, and returns the response."""
     _check_time(answer.created_s)
     if not all(isinstance(text_of(part), str) for c in answer.choices for part in c.parts):
         raise TypeError("the text is not a string")
@@ -391,4 +391,4 @@ def _parsed(read: Callable[[], _Parsed]) -> _Parsed:
 
 
 def _malformed(error: Exception) -> str:
-    return f"the upstream's answer violates its schema ({type(error).__name__})"
+    return f"the upstream's response violates its schema ({type(error).__name__})"

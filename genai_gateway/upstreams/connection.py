@@ -1,7 +1,7 @@
 """A minimal HTTP/1.1 client for model servers, with pooled connections.
 
 A request takes 40 µs of CPU time instead of 105 with aiohttp, which would make the gateway a sixth
-slower. The client does not follow redirects, and ignores proxies of the environment. It
+slower. The client does not follow redirects, and ignores proxy environment variables. It
 checks addresses after it has resolved a name, so that the name cannot point to a private address
 later. Only this module and ``addresses.py`` use sockets.
 """
@@ -27,7 +27,7 @@ _IDLE_S = 30.0
 _HIGH_WATER = 1024 * 1024
 
 # Seconds until the first probe and between probes, and the number of unanswered ones that means
-# death. Not every system has all of these options.
+# the peer is dead. Not every system has all of these options.
 _KEEP_ALIVE = [
     (getattr(socket, name), value)
     for name, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3))
@@ -53,8 +53,8 @@ class HttpUpstream:
         if parts is None:
             parts = self._split[url] = urlsplit(url)
         secure = parts.scheme == "https"
-        place = parts.scheme, parts.hostname or "", parts.port or (443 if secure else 80)
-        connection = self._pooled(place) or await self._connect(place)
+        origin = parts.scheme, parts.hostname or "", parts.port or (443 if secure else 80)
+        connection = self._pooled(origin) or await self._connect(origin)
         try:
             connection.send(_request(parts, headers, len(body)) + body)
             await connection.head
@@ -71,9 +71,9 @@ class HttpUpstream:
                 connection.abort()
         self._idle = {}
 
-    def _pooled(self, place: _Place) -> _Connection | None:
+    def _pooled(self, origin: _Place) -> _Connection | None:
         """The most recently used connection that is still open."""
-        idle = self._idle.get(place)
+        idle = self._idle.get(origin)
         while idle:
             connection = idle.pop()
             if connection.usable():
@@ -81,8 +81,8 @@ class HttpUpstream:
             connection.abort()
         return None
 
-    async def _connect(self, place: _Place) -> _Connection:
-        scheme, host, port = place
+    async def _connect(self, origin: _Place) -> _Connection:
+        scheme, host, port = origin
         loop = asyncio.get_running_loop()
         context = self._context() if scheme == "https" else None
         name = host if context else None
@@ -92,7 +92,7 @@ class HttpUpstream:
                 for address in await resolve(host, port, self._private):
                     try:
                         _, connection = await loop.create_connection(
-                            lambda: _Connection(self._give_back, place),
+                            lambda: _Connection(self._return_to_pool, origin),
                             address,
                             port,
                             ssl=context,
@@ -111,11 +111,11 @@ class HttpUpstream:
             self._tls = ssl.create_default_context()
         return self._tls
 
-    def _give_back(self, connection: _Connection) -> None:
+    def _return_to_pool(self, connection: _Connection) -> None:
         if self._closed:
             connection.abort()
             return
-        idle = self._idle.setdefault(connection.place, [])
+        idle = self._idle.setdefault(connection.origin, [])
         # The first one has been idle longest. Dropping it shrinks the pool after a burst.
         if idle and not idle[0].usable():
             idle.pop(0).abort()
@@ -131,19 +131,19 @@ class HttpResponse:
         self.headers: Mapping[str, str] = connection.headers
 
     async def read(self) -> bytes:
-        """The whole body. Raises UpstreamFailed if it breaks off or is too long."""
+        """The whole body. Raises UpstreamFailed if it is truncated or is too long."""
         parts: list[bytes] = []
         size = 0
         async for part in self.chunks():
             size += len(part)
             if size > MAX_ANSWER_BYTES:
                 self.close()
-                raise UpstreamFailed(f"the upstream's answer exceeds {MAX_ANSWER_BYTES:,} bytes")
+                raise UpstreamFailed(f"the upstream's response exceeds {MAX_ANSWER_BYTES:,} bytes")
             parts.append(part)
         return b"".join(parts)
 
     async def chunks(self) -> AsyncIterator[bytes]:
-        """The body as it arrives. Raises UpstreamFailed if it breaks off."""
+        """The body as it arrives. Raises UpstreamFailed if it is truncated."""
         while (chunk := await self._connection.chunk()) is not None:
             yield chunk
 
@@ -155,15 +155,15 @@ class HttpResponse:
 class _Connection(asyncio.Protocol):
     """One connection, with one request at a time."""
 
-    def __init__(self, give_back: Callable[[_Connection], None], place: _Place) -> None:
-        self.place = place
-        self._give_back = give_back
+    def __init__(self, return_to_pool: Callable[[_Connection], None], origin: _Place) -> None:
+        self.origin = origin
+        self._return_to_pool = return_to_pool
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._idle_since = self._loop.time()
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self.head: asyncio.Future[None] = self._loop.create_future()
         self.status = 0
         self.headers: dict[str, str] = {}
@@ -178,16 +178,16 @@ class _Connection(asyncio.Protocol):
 
     def send(self, request: bytes) -> None:
         """Sends a request."""
-        self._begin()
+        self._reset()
         assert self._transport is not None
         self._transport.write(request)
 
     def usable(self) -> bool:
         """Whether another request may be sent."""
-        return self._open() and self._loop.time() - self._idle_since < _IDLE_S
+        return self._is_open() and self._loop.time() - self._idle_since < _IDLE_S
 
     async def chunk(self) -> bytes | None:
-        """The next part of the body, None at its end. Raises UpstreamFailed if it breaks off."""
+        """The next part of the body, None at its end. Raises UpstreamFailed if it is truncated."""
         while not self._body:
             if self._complete:
                 self.release()
@@ -207,9 +207,9 @@ class _Connection(asyncio.Protocol):
         if self._released:
             return
         self._released = True
-        if self._complete and self._keep and self._open():
+        if self._complete and self._keep and self._is_open():
             self._idle_since = self._loop.time()
-            self._give_back(self)
+            self._return_to_pool(self)
         else:
             self.abort()
 
@@ -221,16 +221,16 @@ class _Connection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
-    def _open(self) -> bool:
+    def _is_open(self) -> bool:
         return self._transport is not None and not self._transport.is_closing()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keeps the transport, and lets the system find out whether a silent host is dead."""
+        """Stores the transport and enables TCP keepalive to detect dead hosts."""
         self._transport = transport  # type: ignore[assignment]
-        place = transport.get_extra_info("socket")
-        place.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        sock = transport.get_extra_info("socket")
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in _KEEP_ALIVE:
-            place.setsockopt(socket.IPPROTO_TCP, option, value)
+            sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
     def data_received(self, data: bytes) -> None:
         """Parses data. Data that belongs to no request closes the connection."""
@@ -240,11 +240,11 @@ class _Connection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, ValueError):
-            self._fail("the upstream's answer is not HTTP")
+            self._fail("the upstream's response is not HTTP")
             self.abort()
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Completes a response that ends with its connection; any other one fails."""
+        """Completes a close-delimited response, and fails any other unfinished response."""
         if self._complete:
             return
         bounded = "content-length" in self.headers or "transfer-encoding" in self.headers
@@ -253,7 +253,7 @@ class _Connection(asyncio.Protocol):
         elif not self.head.done():
             self._fail("the upstream closed the connection")
         else:
-            self._fail("the upstream closed the connection before the end of its answer")
+            self._fail("the upstream closed the connection before the end of its response")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Stores one header."""
@@ -274,7 +274,7 @@ class _Connection(asyncio.Protocol):
         self._wake()
 
     def on_message_complete(self) -> None:
-        """Completes the response; after an interim one, the real one follows."""
+        """Marks the response as complete, unless it is an interim (1xx) response."""
         if self.status >= 200:
             self._complete = True
             self._keep = self._parser.should_keep_alive()
@@ -282,8 +282,8 @@ class _Connection(asyncio.Protocol):
         else:
             self.headers = {}
 
-    def _fail(self, what: str) -> None:
-        self._failure = UpstreamFailed(what)
+    def _fail(self, message: str) -> None:
+        self._failure = UpstreamFailed(message)
         if not self.head.done():
             self.head.set_exception(self._failure)
         self._wake()

@@ -18,19 +18,19 @@ class Secret:
     value: str = field(default="", repr=False)
 
     def hide(self, text: str) -> str:
-        """The text without the secret, because some providers quote keys in their errors."""
+        """Redacts the secret from a string, because some providers quote keys in errors."""
         return text.replace(self.value, "[secret]") if self.value else text
 
 
 class Authentication(Protocol):
-    """Authenticates requests with headers that do not last."""
+    """Authenticates requests with short-lived credentials."""
 
     async def headers(self, url: str, body: bytes) -> Mapping[str, str]:
         """The headers for one request. Raises UpstreamFailed without credentials."""
         ...
 
     def hide(self, text: str) -> str:
-        """The text without these headers, because some providers quote them in their errors."""
+        """Redacts the credentials from a string, because some providers quote them in errors."""
         ...
 
 
@@ -38,11 +38,11 @@ def open_secret(reference: str, environment: Mapping[str, str] = os.environ) -> 
     """Reads the secret that a reference names, if any. Raises ConfigurationError."""
     if not reference:
         return Secret()
-    kind, _, place = reference.partition(":")
-    if kind == "env" and place:
-        return Secret(_read_variable(place, environment))
-    if kind == "file" and place:
-        return Secret(_read_file(Path(place)))
+    kind, _, location = reference.partition(":")
+    if kind == "env" and location:
+        return Secret(_read_variable(location, environment))
+    if kind == "file" and location:
+        return Secret(_read_file(Path(location)))
     raise ConfigurationError(
         "a secret must be given by reference", "Write env:NAME or file:PATH, not the secret."
     )

@@ -25,14 +25,14 @@ class Deadline:
         """Seconds until the deadline."""
         return self.end - self._loop.time()
 
-    async def within(self, work: Awaitable[_T], seconds: float, what: str) -> _T:
+    async def within(self, work: Awaitable[_T], seconds: float, description: str) -> _T:
         """Awaits the work. Raises UpstreamTimedOut after ``seconds``, or at the deadline."""
         left_s = self.left_s
         try:
             async with asyncio.timeout(min(seconds, left_s)):
                 return await work
         except TimeoutError:
-            raise self.late(seconds, left_s, what) from None
+            raise self.late(seconds, left_s, description) from None
 
     def late(self, seconds: float, left_s: float, what: str) -> UpstreamTimedOut:
         """The error for work that took ``seconds``, when the deadline was ``left_s`` away."""
@@ -44,16 +44,16 @@ class Deadline:
 
 
 class Patience:
-    """Waits for the events of a stream, or other signs of life, with a timeout for each.
+    """Applies a timeout to each wait for a stream event or heartbeat.
 
     One timer serves the whole stream. When it fires, it checks how long the current wait has
     lasted. A timer per token would cost as much as reading the token.
     """
 
-    def __init__(self, seconds: float, limit: Deadline, what: str) -> None:
+    def __init__(self, seconds: float, deadline: Deadline, description: str) -> None:
         self._seconds = seconds
-        self._what = what
-        self._limit = limit
+        self._what = description
+        self._limit = deadline
         self._loop = asyncio.get_running_loop()
         self._waiting: asyncio.Task[object] | None = None
         self._since = 0.0

@@ -39,9 +39,9 @@ from tondo.genai_gateway.upstreams.routing import Health, Route, Target, capable
 
 # The request itself is invalid for this upstream: a retry cannot help.
 _REQUEST_IS_WRONG = frozenset({400, 413, 422})
-# After so long, clients hear of a model that gives signs of life but no token yet: else a proxy may
-# take the silence for an end, and the client would pay for another try.
-SIGNS_S = 5.0
+# Start relaying after this long, even if the model has only sent heartbeats. Otherwise a proxy may
+# close the idle connection, and the client would pay for a retry.
+RELAY_AFTER_S = 5.0
 
 _T = TypeVar("_T")
 _Start = TypeVar("_Start", Answer, Started)
@@ -57,16 +57,16 @@ class _Served:
 
 
 class Dispatch:
-    """Answers exchanges with the targets of their routes.
+    """Sends each exchange to its route's targets, with retries and failover.
 
-    If a target fails before the first token of a stream, the next one is called. After the first
-    token, or a few seconds of signs of life, a failure is an error in the stream.
+    If a target fails before the first token, the next target is tried. After the first token, or a
+    few seconds of heartbeats, a failure is reported in the stream.
     """
 
     def __init__(self, backends: Mapping[str, Backend], clock: Clock) -> None:
         self._backends = backends
         self._clock = clock
-        self._chance = random.Random()
+        self._rng = random.Random()
         self._health = Health(clock)
 
     async def __call__(self, exchange: Exchange) -> Reply:
@@ -76,16 +76,16 @@ class Dispatch:
             targets = await asyncio.to_thread(capable, route, exchange.request)
         else:
             targets = capable(route, exchange.request)
-        limit = Deadline(route.timeouts.total(exchange.request.stream))
-        chance = _of_conversation(exchange.request) or self._chance
+        deadline = Deadline(route.timeouts.total(exchange.request.stream))
+        rng = _of_conversation(exchange.request) or self._rng
 
         async def attempt(target: Target, share_s: float) -> _Served:
             exchange.attempts += 1
             with _noting_unpaid(exchange, target):
-                return await self._attempt(exchange, target, limit, share_s)
+                return await self._attempt(exchange, target, deadline, share_s)
 
         hedged = self._hedged(targets, route.hedge_after_s, attempt)
-        served = await self._try(route, targets, hedged, limit, chance)
+        served = await self._try(route, targets, hedged, deadline, rng)
         exchange.served, turn = served.target, served.turn
         exchange.ignored, exchange.limits = turn.ignored, turn.limits
         if isinstance(served.reply, Answer):
@@ -93,11 +93,11 @@ class Dispatch:
         return served.reply
 
     async def embed(self, exchange: Exchange, request: EmbeddingRequest) -> EmbeddingAnswer:
-        """Embeddings by the first target that answers. Raises UpstreamFailed, CannotTranslate."""
+        """Computes embeddings, with failover. Raises UpstreamFailed or CannotTranslate."""
         return await self._whole(exchange, lambda backend, model: backend.embed(request, model))
 
     async def rerank(self, exchange: Exchange, request: RerankRequest) -> RerankAnswer:
-        """The relevance of documents in the same way."""
+        """Reranks documents, with failover. Raises UpstreamFailed or CannotTranslate."""
         return await self._whole(exchange, lambda backend, model: backend.rerank(request, model))
 
     async def _whole(self, exchange: Exchange, work: Callable[[Backend, str], Awaitable[_T]]) -> _T:
@@ -108,49 +108,49 @@ class Dispatch:
             exchange.attempts += 1
             working = work(self._backends[target.provider], target.model)
             with _noting_unpaid(exchange, target):
-                return target, await limit.within(working, share_s, "for the whole answer")
+                return target, await limit.within(working, share_s, "for the full response")
 
         exchange.served, answer = await self._try(route, route.targets, attempt, limit)
         return answer
 
     async def count(self, route: Route, request: ChatRequest) -> int:
-        """The tokens of a request, by the first target's provider or tokenizer, else estimated."""
+        """Counts tokens with the first target's provider or tokenizer, or estimates them."""
         target = route.targets[0]
         backend, limit = self._backends[target.provider], Deadline(route.timeouts.first_token_s)
         work = backend.count(request, target.model)
-        counted = await limit.within(work, limit.left_s, "for a count")
-        if counted is None:
+        tokens = await limit.within(work, limit.left_s, "for a token count")
+        if tokens is None:
             return await asyncio.to_thread(estimated_tokens, request, target.tokenizer)
-        return counted
+        return tokens
 
     async def _try(
         self,
         route: Route,
         targets: tuple[Target, ...],
         attempt: Callable[[Target, float], Awaitable[_T]],
-        limit: Deadline,
-        chance: random.Random | None = None,
+        deadline: Deadline,
+        rng: random.Random | None = None,
     ) -> _T:
-        """The first answer of a target.
+        """Tries the targets and returns the first successful result.
 
-        Failures count against a target only if another one answers the same request, or would have
-        been left to try. What all of them fail on is the request's fault, and must not change the
-        order of the targets for everybody else.
+        A failure counts against a target only if another target succeeds or is still untried. A
+        request that fails on every target is itself at fault, and must not affect routing for other
+        callers.
         """
-        tries, failed = _Tries(self._clock, route, limit), list[Target]()
+        tries, failed = _Tries(self._clock, route, deadline), list[Target]()
         while ready := await tries.ready(targets):
-            target = order(ready, self._health, chance or self._chance)[0]
+            target = order(ready, self._health, rng or self._rng)[0]
             try:
                 result = await attempt(target, tries.share_s(ready))
             except CannotTranslate as refusal:
-                tries.refused(target, refusal)
+                tries.exclude(target, refusal)
             except UpstreamFailed as failure:
                 is_suspect = failure.upstream_status not in _REQUEST_IS_WRONG
                 if is_suspect and failure.retry_after_s:  # the provider itself asks for a pause
                     self._health.bad(target, failure.retry_after_s)
                 elif is_suspect:
                     failed.append(target)
-                tries.failed(target, failure)
+                tries.record_failure(target, failure)
             else:
                 for other in failed:
                     self._health.bad(other)
@@ -159,7 +159,7 @@ class Dispatch:
         if any(not tries.calls[t.name] and t.name not in tries.never for t in targets):
             for other in failed:
                 self._health.bad(other)
-        raise tries.verdict()
+        raise tries.final_error()
 
     def _hedged(
         self,
@@ -173,7 +173,7 @@ class Dispatch:
 
         def second(target: Target) -> Target:
             others = [other for other in targets if other != target]
-            return order(others, self._health, self._chance)[0]
+            return order(others, self._health, self._rng)[0]
 
         return lambda target, share_s: first_of(
             lambda: attempt(target, share_s),
@@ -188,16 +188,16 @@ class Dispatch:
         turn = self._backends[target.provider].turn(exchange.request, target.model)
         timeouts = exchange.route.timeouts
         if not exchange.request.stream:
-            answer = await limit.within(turn.answer(), share_s, "for the whole answer")
+            answer = await limit.within(turn.answer(), share_s, "for the full response")
             check_answer(answer, exchange.request)
             return _Served(target, turn, _named(answer, target, exchange, self._clock))
         stream = turn.events()
         first = Patience(timeouts.first_token_s, limit, "for its first token")
         later = Patience(timeouts.between_tokens_s, limit, "for its next token")
-        # Of two targets that are asked at once, only a token shows which one is faster.
-        signs_s = math.inf if exchange.route.hedge_after_s > 0 else SIGNS_S
+        # When hedging, only a token shows which target is faster.
+        relay_after_s = math.inf if exchange.route.hedge_after_s > 0 else RELAY_AFTER_S
         try:
-            head = await _head(stream, first, signs_s)
+            head = await _head(stream, first, relay_after_s)
             check_begin(head, exchange.request)
         except BaseException:
             first.close()
@@ -210,7 +210,7 @@ class Dispatch:
 
 @dataclass(slots=True)
 class _Tries:
-    """How often each target was called, and when it may be called again."""
+    """Tracks each target's attempt count and earliest retry time for one request."""
 
     clock: Clock
     route: Route
@@ -221,39 +221,41 @@ class _Tries:
     last: GatewayError | None = None
 
     async def ready(self, targets: tuple[Target, ...]) -> list[Target]:
-        """The targets that may be called now, of those that were called least.
+        """Returns the ready targets with the fewest attempts.
 
-        Waits for the first one if none is ready; there are none if that would take too long.
+        Waits if no target is ready. Returns an empty list if the wait would be too long.
         """
         rounds = self.route.retries.rounds
-        left = [t for t in targets if t.name not in self.never and self.calls[t.name] < rounds]
-        if not left or self.limit.left_s <= 0:
+        candidates = [
+            t for t in targets if t.name not in self.never and self.calls[t.name] < rounds
+        ]
+        if not candidates or self.limit.left_s <= 0:
             return []
-        first = min(self.not_before.get(target.name, 0) for target in left)
-        wait_s = (first - self.clock.now()) / SECOND
+        earliest = min(self.not_before.get(target.name, 0) for target in candidates)
+        wait_s = (earliest - self.clock.now()) / SECOND
         if wait_s > min(self.route.retries.longest_wait_s, self.limit.left_s):
             return []
         if wait_s > 0:
             await self.clock.wait(wait_s)
         # Timers can fire early: what was waited for is ready, whatever the clock says.
-        now = max(first, self.clock.now())
-        ready = [t for t in left if self.not_before.get(t.name, 0) <= now]
-        fewest = min(self.calls[target.name] for target in ready)
-        return [target for target in ready if self.calls[target.name] == fewest]
+        now = max(earliest, self.clock.now())
+        ready = [t for t in candidates if self.not_before.get(t.name, 0) <= now]
+        min_calls = min(self.calls[target.name] for target in ready)
+        return [target for target in ready if self.calls[target.name] == min_calls]
 
     def share_s(self, ready: list[Target]) -> float:
-        """The time for one of these targets to complete an answer that is not streamed.
+        """Returns each ready target's timeout for a non-streaming response.
 
-        Such an answer gives no sign of progress, so the targets share the remaining time equally.
+        Such a response shows no progress, so the remaining time is split equally.
         """
         return self.limit.left_s / len(ready)
 
-    def refused(self, target: Target, refusal: CannotTranslate) -> None:
+    def exclude(self, target: Target, refusal: CannotTranslate) -> None:
         """Excludes a target whose schema cannot express the request."""
         self.never.add(target.name)
         self.last = self.last or refusal
 
-    def failed(self, target: Target, failure: UpstreamFailed) -> None:
+    def record_failure(self, target: Target, failure: UpstreamFailed) -> None:
         """Notes a failure. Raises it at once if the request itself is at fault.
 
         A conversation that is too long for one target may fit into the context of another.
@@ -270,29 +272,29 @@ class _Tries:
         wait_s = max(failure.retry_after_s, backoff_s)
         self.not_before[target.name] = self.clock.now() + round(wait_s * SECOND)
 
-    def verdict(self) -> GatewayError:
+    def final_error(self) -> GatewayError:
         """The error if no target answered: the last failure, and the number of attempts."""
         last = self.last
         if last is None:
             return UpstreamFailed(f"no target of {self.route.name} could be called in time")
         if isinstance(last, UpstreamFailed) and self.calls.total() > 1:
-            what, *rest = last.args
-            return type(last)(f"{what} (after {self.calls.total()} attempts)", *rest)
+            message, *rest = last.args
+            return type(last)(f"{message} (after {self.calls.total()} attempts)", *rest)
         return last
 
 
 def _of_conversation(request: ChatRequest) -> random.Random | None:
-    """The same chances for each turn of a conversation, whose beginning its target has cached."""
+    """Returns an RNG seeded by the conversation's start, so turns hit the same prompt cache."""
     roles = [message.role for message in request.messages]
     if "assistant" not in roles:
         return None
-    begin = request.messages[: roles.index("assistant")]
-    return random.Random("\n".join(text_of(part) for message in begin for part in message.parts))
+    prefix = request.messages[: roles.index("assistant")]
+    return random.Random("\n".join(text_of(part) for message in prefix for part in message.parts))
 
 
 @contextmanager
 def _noting_unpaid(exchange: Exchange, target: Target) -> Iterator[None]:
-    """Notes a target that received the request, and may bill for it, but gave no answer."""
+    """Records a target that may bill for the request but returned no usable response."""
     try:
         yield
     except (UpstreamTimedOut, UnreadableAnswer) as failure:
@@ -301,34 +303,34 @@ def _noting_unpaid(exchange: Exchange, target: Target) -> Iterator[None]:
         raise
 
 
-async def _head(stream: Stream, patience: Patience, signs_s: float) -> list[Event]:
-    """The events up to the first token, or to the first sign of life after ``signs_s`` seconds.
+async def _head(stream: Stream, timeout: Patience, after_s: float) -> list[Event]:
+    """Reads events up to the first token, or the first heartbeat after ``after_s`` seconds.
 
-    Raises UpstreamFailed if the stream ends before.
+    Raises UpstreamFailed if the stream ends first.
     """
     head: list[Event] = []
     loop = asyncio.get_running_loop()
-    enough = loop.time() + signs_s
+    relay_at = loop.time() + after_s
     with suppress(StopAsyncIteration):
         while True:
-            events = await patience.next(stream)
+            events = await timeout.next(stream)
             head += events
-            if any(map(_counts, events)) or loop.time() >= enough:
+            if any(map(_counts, events)) or loop.time() >= relay_at:
                 return head
     raise UpstreamFailed(EMPTY)
 
 
 def _counts(event: Event) -> bool:
-    """Whether this event shows that there is an answer, or that there will be none."""
+    """Whether an event carries content or finishes a choice."""
     return isinstance(event, (*CONTENT, Finished))
 
 
 class _Relayed:
-    """A stream that clients get from now on: the events so far, then the rest within the timeouts.
+    """Relays buffered events to the client, then the rest of the stream with timeouts.
 
-    ``first`` is the patience up to the first token, ``later`` the one after it. ``name`` completes
-    the start event, and ``check`` refuses an answer that begins with its end. Not a generator,
-    because closing an unstarted generator would not close the stream inside.
+    ``first`` is the timeout before the first token and ``later`` applies after it. ``name`` fills
+    in the start event, and ``check`` rejects an empty response. This is not a generator, because
+    closing an unstarted generator would not close the inner stream.
     """
 
     def __init__(
@@ -347,13 +349,13 @@ class _Relayed:
         self._name = name
         self._check = check
         self._named = False
-        self._answers = False
+        self._has_content = False
 
     def __aiter__(self) -> _Relayed:
         return self
 
     async def __anext__(self) -> list[Event]:
-        if self._answers:
+        if self._has_content:
             return await self._later.next(self._stream)
         return self._begun(await self._early())
 
@@ -370,7 +372,7 @@ class _Relayed:
     def _begun(self, events: list[Event]) -> list[Event]:
         if any(map(_counts, events)):
             self._check(events)
-            self._answers = True
+            self._has_content = True
             self._first.close()
         if not events or self._named:
             return events
@@ -417,7 +419,7 @@ async def first_of(
     after_s: float,
     drop: Callable[[_T], Awaitable[None]],
 ) -> _T:
-    """The first result of the two; the second is started after ``after_s`` seconds.
+    """Races two calls, starting the second after ``after_s`` seconds.
 
     The slower call is cancelled, or passed to ``drop`` if it finished at the same moment. If the
     first call fails before the second one starts, or both fail, the first one's error is raised.

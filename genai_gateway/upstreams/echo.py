@@ -49,7 +49,7 @@ class EchoBackend(Backend):
 
 
 class EchoTurn(Turn):
-    """One request to the echo; ``delay_s`` is the time that it takes per word."""
+    """A request to the echo model. ``delay_s`` is the delay per word."""
 
     def __init__(self, request: ChatRequest, model: str, clock: Clock, delay_s: float) -> None:
         self._request = request
@@ -61,16 +61,16 @@ class EchoTurn(Turn):
         request = self._request
         part, tools = _part(request)
         words = part.text.split(" ") if isinstance(part, Text) else [""]
-        most = len(words) if request.max_tokens is None else request.max_tokens
-        if most < len(words):
-            part = Text(" ".join(words[:most]))
-        stop: StopReason = "tools" if tools else "length" if most < len(words) else "stop"
+        limit = len(words) if request.max_tokens is None else request.max_tokens
+        if limit < len(words):
+            part = Text(" ".join(words[:limit]))
+        stop: StopReason = "tools" if tools else "length" if limit < len(words) else "stop"
         return Answer(
             id=f"echo-{_digest(_last_text(request))}",
             model=self._model,
             created_s=self._clock.now() // SECOND,
             choices=(Choice((part,), stop),) * request.choices,
-            usage=Usage(estimated_tokens(request), min(len(words), most or len(words))),
+            usage=Usage(estimated_tokens(request), min(len(words), limit or len(words))),
         )
 
     async def events(self) -> Stream:
@@ -82,7 +82,7 @@ class EchoTurn(Turn):
 
 
 def _part(request: ChatRequest) -> tuple[Part, bool]:
-    """The part that is the answer, and whether it calls a tool."""
+    """Returns the response part and whether it is a tool call."""
     tool = _demanded(request)
     text = _last_text(request)
     if tool is not None:
@@ -98,8 +98,8 @@ def _demanded(request: ChatRequest) -> Tool | None:
     if choice is None or choice.mode not in ("any", "one"):
         return None
     tools = [tool for tool in request.tools if isinstance(tool, Tool)]
-    named = [tool for tool in tools if choice.mode == "any" or tool.name == choice.name]
-    return named[0] if named else None
+    matches = [tool for tool in tools if choice.mode == "any" or tool.name == choice.name]
+    return matches[0] if matches else None
 
 
 def _last_text(request: ChatRequest) -> str:

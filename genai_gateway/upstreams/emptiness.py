@@ -1,4 +1,4 @@
-"""Tells an answer that its provider failed to write from one that is empty for a reason."""
+"""Distinguishes provider failures from legitimately empty responses."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.errors import UnreadableAnswer, UpstreamDetails
 from tondo.genai_gateway.events import CONTENT, Event, Finished
 
-EMPTY = "the upstream's answer is empty"
-# With these, a model says that it is done. A limit or a filter may end an answer before its start.
+EMPTY = "the upstream's response is empty"
+# Stop reasons chosen by the model. A limit or a filter can legitimately leave a response empty.
 _DONE: frozenset[StopReason] = frozenset({"stop", "tools", "other"})
 
 
 def check_answer(answer: Answer, request: ChatRequest) -> None:
-    """Raises UnreadableAnswer if a complete answer is empty without a reason."""
+    """Raises UnreadableAnswer if a complete response is unexpectedly empty."""
     for choice in answer.choices:
         has_content = any(not isinstance(part, Text) or part.text for part in choice.parts)
         if has_content or choice.stop not in _DONE:
@@ -37,7 +37,7 @@ def check_answer(answer: Answer, request: ChatRequest) -> None:
 
 
 def check_begin(events: Iterable[Event], request: ChatRequest) -> None:
-    """The same for the first events of a stream that show an answer, or its end."""
+    """Raises UnreadableAnswer if a stream unexpectedly finishes before any content."""
     ended = False
     for event in events:
         if isinstance(event, CONTENT):
@@ -48,10 +48,10 @@ def check_begin(events: Iterable[Event], request: ChatRequest) -> None:
 
 
 def _must_say_something(request: ChatRequest) -> bool:
-    """Whether an empty answer is wrong.
+    """Whether an empty response to this request is an error.
 
-    A prompt may already be complete, a stop word may come first, and after the result of a tool
-    some models have nothing to add. Without room for an answer, a provider only reads the prompt.
+    A prompt may already be complete, a stop sequence may come first, and some models add nothing
+    after a tool result. With ``max_tokens=0``, the provider only reads the prompt.
     """
     if request.schema == OPENAI_COMPLETIONS or request.stop or request.max_tokens == 0:
         return False

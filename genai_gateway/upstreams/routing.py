@@ -19,10 +19,11 @@ _LONGEST_COOL_S = 120.0
 
 @dataclass(frozen=True, slots=True)
 class Timeouts:
-    """How long an upstream may take, in seconds.
+    """Upstream timeouts, in seconds.
 
-    The first two limit its silence before and after the first token: everything that it sends is a
-    sign of life, and models that reason say nothing for minutes. ``total_s`` is 0 for the default.
+    ``first_token_s`` and ``between_tokens_s`` limit idle time before and after the first token, and
+    any data resets them. They are long because reasoning models can be silent for minutes. A
+    ``total_s`` of 0 selects the default.
     """
 
     first_token_s: float = 300.0
@@ -30,18 +31,17 @@ class Timeouts:
     total_s: float = 0.0
 
     def total(self, stream: bool = False) -> float:
-        """The limit for a whole answer; a stream shows that it advances, so it may take longer."""
+        """Returns the total timeout. The default is longer for streams, which show progress."""
         return self.total_s or (3_600.0 if stream else 600.0)
 
 
 @dataclass(frozen=True, slots=True)
 class Retries:
-    """How failed calls are retried.
+    """The retry policy for failed calls.
 
-    Each target is called up to ``rounds`` times, but not again after a timeout. It rests for
-    ``backoff_s`` after its first failure, and twice as long after each later one. If an upstream
-    asks for a longer wait, that counts, unless it exceeds ``longest_wait_s``: then the client
-    receives the error.
+    Each target is called up to ``rounds`` times, but is not retried after a timeout. The delay
+    starts at ``backoff_s`` and doubles with each failure. A longer delay requested by the upstream
+    is honored up to ``longest_wait_s``; beyond that, the client receives the error.
     """
 
     rounds: int = 3
@@ -101,20 +101,20 @@ class Health:
     _states: dict[str, _State] = field(default_factory=dict)
 
     def good(self, target: Target) -> None:
-        """Resets the failures of a target that answered."""
+        """Resets a target's failure count after a successful call."""
         self._states.pop(target.name, None)
 
     def bad(self, target: Target, wait_s: float = 0.0) -> None:
         """Notes a failure; the target pauses after three in a row, or for ``wait_s``."""
         state = self._states.setdefault(target.name, _State())
         state.failures += 1
-        rest_s = wait_s
+        cooldown_s = wait_s
         if state.failures >= _FAILURES_TO_COOL:
-            rest_s = max(rest_s, min(_COOL_S * 2.0**state.cooled, _LONGEST_COOL_S))
+            cooldown_s = max(cooldown_s, min(_COOL_S * 2.0**state.cooled, _LONGEST_COOL_S))
             state.cooled += 1
             state.failures = 0
-        if rest_s > 0:
-            state.until = max(state.until, self.clock.now() + round(rest_s * SECOND))
+        if cooldown_s > 0:
+            state.until = max(state.until, self.clock.now() + round(cooldown_s * SECOND))
 
     def rests_until(self, target: Target) -> int:
         """When the target's pause ends; 0 if it has none."""
@@ -122,19 +122,19 @@ class Health:
         return state.until if state and state.until > self.clock.now() else 0
 
 
-def order(targets: Sequence[Target], health: Health, chance: random.Random) -> list[Target]:
+def order(targets: Sequence[Target], health: Health, rng: random.Random) -> list[Target]:
     """The targets in the order of calls: by priority, then random by weight; paused ones last."""
     if len(targets) == 1:
         return list(targets)
-    drawn: list[Target] = []
+    ordered: list[Target] = []
     for _, group in groupby(sorted(targets, key=lambda t: t.priority), lambda t: t.priority):
-        drawn += sorted(group, key=lambda t: _lot(t, chance))
-    return sorted(drawn, key=health.rests_until)
+        ordered += sorted(group, key=lambda t: _lot(t, rng))
+    return sorted(ordered, key=health.rests_until)
 
 
-def _lot(target: Target, chance: random.Random) -> float:
+def _lot(target: Target, rng: random.Random) -> float:
     """A sort key for weighted random sampling without replacement (Efraimidis, Spirakis)."""
-    return chance.expovariate(target.weight) if target.weight > 0 else float("inf")
+    return rng.expovariate(target.weight) if target.weight > 0 else float("inf")
 
 
 def capable(route: Route, request: ChatRequest) -> tuple[Target, ...]:
@@ -144,25 +144,25 @@ def capable(route: Route, request: ChatRequest) -> tuple[Target, ...]:
     # Only text is counted: the tokens of media are a guess, which must not exclude a target.
     tokenizers = {target.tokenizer for target in route.targets if target.context_tokens}
     needs, tokens = needs_of(request), {name: estimated_words(request, name) for name in tokenizers}
-    fit = tuple(t for t in route.targets if not (t.lacks & needs) and _fits(t, tokens))
-    if fit:
-        return fit
+    eligible = tuple(t for t in route.targets if not (t.lacks & needs) and _fits(t, tokens))
+    if eligible:
+        return eligible
     lacking = frozenset.union(*(target.lacks for target in route.targets)) & needs
     if lacking:
         raise CannotTranslate(
             f"no target of {route.name} supports {', '.join(sorted(lacking))}",
             "Change the request, or use another model.",
         )
-    fewest = min(tokens.values())
+    min_tokens = min(tokens.values())
     raise CannotTranslate(
-        f"the request has about {fewest:,} tokens, too many for every target of {route.name}",
+        f"the request has about {min_tokens:,} tokens, too many for every target of {route.name}",
         "Shorten the conversation.",
         "messages",
     )
 
 
 def needs_of(request: ChatRequest) -> frozenset[str]:
-    """What a target must support: images, audios, documents, tools, schema, choices."""
+    """Returns the required capabilities: images, audios, documents, tools, schema or choices."""
     needs = {f"{part.kind}s" for part in request.parts() if isinstance(part, Media)}
     if any(isinstance(tool, Tool) for tool in request.tools):
         needs.add("tools")
