@@ -21,5 +21,5 @@ def deploy(
     """
     from tondo.app.starter.commands.deploy_steps import deploy as run
 
-    done = run(here(), project, note)
-    show_one(done, output, lambda: "\n".join(each["predict"] for each in done["deployments"]))
+    result = run(here(), project, note)
+    show_one(result, output, lambda: "\n".join(each["predict"] for each in result["deployments"]))

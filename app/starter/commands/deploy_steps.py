@@ -1,4 +1,4 @@
-"""Takes a project to served models, skipping steps that are done."""
+"""Deploys a project step by step, skipping steps that are already complete."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from tondo.features.values.number_text import score_text
 
 _STEADY_SECONDS = 120.0
 _IN_STAGES = (SHADOW, CANARY, PAUSED, INCONCLUSIVE)
-"""A rollout may take days, during which the version before answers."""
+"""Rollout stages. They can take days, while the previous version keeps serving."""
 
 
 @dataclass(slots=True)
 class _Transcript:
-    """Prints the steps and each of their remarks once, and keeps the remarks."""
+    """Prints deployment steps and collects their warnings, without duplicates."""
 
     say: Callable[[str], None]
     remarks: list[str] = field(default_factory=list)
 
     def read(self, result: Mapping[str, Any], more: Iterable[str] = ()) -> None:
-        """Prints what the result of a step has to say. Every result goes through here."""
+        """Prints the new warnings and remarks in a step's result."""
         for remark in (*result.get("warnings", ()), *result.get("remarks", ()), *more):
             if remark not in self.remarks:
                 self.say(f"# {remark}")
@@ -47,12 +47,12 @@ def deploy(
     """Applies a project, ingests its ``data`` folder, trains its models and serves them.
 
     Starts the platform if it is down on this machine. ``say`` gets the equivalent command of each
-    step, and the score of each model. Raises Unavailable if a platform elsewhere is down, Conflict
+    step, and the score of each model. Raises Unavailable if a remote platform is down, Conflict
     if a model does not pass its gates, or if edited files contradict the rows that are loaded.
     """
     if isinstance(installation, Store):
         if all(row["running"] == "down" for row in installation.status()):
-            installation.plan(project)  # a mistake in it shows before anything starts
+            installation.plan(project)  # report project errors before starting anything
             say("tondo up")
             installation.up()
         installation = installation.with_stored_names()
@@ -70,28 +70,28 @@ def deploy(
     stale = [view for load in loads if load for view in load.get("toMaterialize", ())]
     tables = [load["table"] for load in loads if load]
     models = [_champion(installation, project, f, tables, transcript) for f in names["ModelFamily"]]
-    served = [
+    specs = [
         DeploymentSpec.model_validate(installation.resource("Deployment", name)["spec"])
         for name in names["Deployment"]
     ]
-    for spec in served:
-        sign = ":" if isinstance(spec.reference, int) else "@"
-        version = installation.model(f"{spec.family}{sign}{spec.reference}")
+    for spec in specs:
+        separator = ":" if isinstance(spec.reference, int) else "@"
+        version = installation.model(f"{spec.family}{separator}{spec.reference}")
         transcript.read({}, version.get("trainingRemarks", ()))
         stale += installation.offline_views(version["service"])
     for view in dict.fromkeys(stale):
         say(f"tondo features materialize {view}")
         transcript.read(installation.materialize(view))
     for name in names["Deployment"]:
-        look = partial(installation.resource, "Deployment", name)
-        wait_for(look, STEADY, _STEADY_SECONDS, *_IN_STAGES)
-    answers = [installation.example(spec.served_as) for spec in served]
-    for answer in answers:  # data grows old also when there is no step left to do
-        transcript.read(answer)
+        get_deployment = partial(installation.resource, "Deployment", name)
+        wait_for(get_deployment, STEADY, _STEADY_SECONDS, *_IN_STAGES)
+    examples = [installation.example(spec.served_as) for spec in specs]
+    for example in examples:  # data can be stale even if every step was skipped
+        transcript.read(example)
     return {
         "project": str(project),
         "models": models,
-        "deployments": answers,
+        "deployments": examples,
         "warnings": transcript.remarks,
     }
 
@@ -107,14 +107,14 @@ def _ingest(
     files = sorted([*data.glob(f"{short}.*"), *data.glob(short)])
     if not files:
         return None
-    done = installation.ingest(source, files, sync=True)
-    if done["nothingToDo"]:
-        transcript.read(done)
-        return done
-    option = " --replace all" if done["replacedAll"] else ""
+    result = installation.ingest(source, files, sync=True)
+    if result["nothingToDo"]:
+        transcript.read(result)
+        return result
+    option = " --replace all" if result["replacedAll"] else ""
     transcript.say(f"tondo features ingest {source} {shlex.join(map(str, files))}{option}")
-    transcript.read(done, [*left_out_remarks(done["leftOut"]), *rejection_remarks(done)])
-    return done
+    transcript.read(result, [*left_out_remarks(result["leftOut"]), *rejection_remarks(result)])
+    return result
 
 
 def _champion(
@@ -124,7 +124,7 @@ def _champion(
     tables: list[str],
     transcript: _Transcript,
 ) -> ChampionScore:
-    """The champion of a family with its score. Trains one if there is none."""
+    """Returns a family's champion and its score, training a model first if needed."""
     if not any(CHAMPION in version["aliases"] for version in installation.models(family)):
         _train(installation, project, family, transcript)
     champion = installation.model(f"{family}@{CHAMPION}")
@@ -145,12 +145,15 @@ def _train(
     installation: Store | Remote, project: Path, family: str, transcript: _Transcript
 ) -> None:
     transcript.say(f"tondo train {family} --promote")
-    done = installation.train(family, project=project.resolve(), promote=True)
-    unread = [f"the model does not read {', '.join(done['leftOut'])}"] if done["leftOut"] else []
-    transcript.read(done, unread)
-    if not done["promoted"]:
+    result = installation.train(family, project=project.resolve(), promote=True)
+    unread = (
+        [f"the model does not read {', '.join(result['leftOut'])}"] if result["leftOut"] else []
+    )
+    transcript.read(result, unread)
+    if not result["promoted"]:
         raise Conflict(
-            f"{family}:{done['version']} was not promoted: {done['why']}",
-            f"Read {done['report']}, or promote it anyway: "
-            f"tondo models promote {family}:{done['version']} --force --reason 'accepted as it is'",
+            f"{family}:{result['version']} was not promoted: {result['why']}",
+            f"Read {result['report']}, or promote it anyway: "
+            f"tondo models promote {family}:{result['version']} --force "
+            "--reason 'accepted as it is'",
         )

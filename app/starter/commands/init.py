@@ -20,20 +20,20 @@ from tondo.app.times import read_duration
 @reads_files
 def init(
     folder: Annotated[Path, typer.Argument(metavar="NAME", help="The folder to create.")],
-    # What a shell makes of --data *.csv: an option takes only the first of the files.
+    # The shell expands --data *.csv. The option takes the first file, and the rest end up here.
     more: Annotated[list[Path] | None, typer.Argument(metavar="FILES", hidden=True)] = None,
     template: Annotated[
         str, typer.Option("--template", "-t", help="classification, regression or network.")
     ] = "classification",
     data: Annotated[
         list[Path] | None,
-        typer.Option(metavar="FILES", help="Your own files or folder, instead of made-up data."),
+        typer.Option(metavar="FILES", help="Your own files or folder, instead of sample data."),
     ] = None,
-    predict: Annotated[str, typer.Option(metavar="COLUMN", help="What to predict.")] = "",
+    predict: Annotated[str, typer.Option(metavar="COLUMN", help="The label column.")] = "",
     time: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="COLUMN", help="When a row happens: a column, date,time, year,month, or none."
+            metavar="COLUMN", help="The event time: a column, date,time, year,month, or none."
         ),
     ] = None,
     ahead: Annotated[
@@ -41,7 +41,7 @@ def init(
     ] = "",
     key: Annotated[
         list[str] | None,
-        typer.Option(metavar="COLUMNS", help="Who or what a row is about, like store,item."),
+        typer.Option(metavar="COLUMNS", help="The entity key columns, such as store,item."),
     ] = None,
     link: Annotated[
         list[str] | None,
@@ -63,19 +63,19 @@ def init(
     ] = None,
     duplicates: Annotated[
         list[str] | None,
-        typer.Option(metavar="TABLE=ACTION", help="What to do with equal rows: drop or keep."),
+        typer.Option(metavar="TABLE=ACTION", help="How to handle duplicate rows: drop or keep."),
     ] = None,
     written: Any = None,
     answer: Annotated[
-        str, typer.Option(metavar="KIND", help="For a label of whole numbers: classes or value.")
+        str, typer.Option(metavar="KIND", help="How to treat an integer label: classes or value.")
     ] = "",
     blank_is_no: Annotated[
         bool, typer.Option("--blank-is-no", help="The label is a mark such as x, or blank for no.")
     ] = False,
 ) -> None:
-    """Create a small project, for your own data or with made-up data.
+    """Create a small project, for your own data or with sample data.
 
-    It has data, definitions, a model, a deployment and a test.
+    The project includes data, definitions, a model, a deployment and a test.
     """
     from tondo.app.starter.service.templates import make_project, project_name
 
@@ -84,7 +84,7 @@ def init(
             from tondo.app.starter.service.draft.project import draft_project
             from tondo.features.reading.format import Format
 
-            decided = draft_project(
+            notes = draft_project(
                 folder,
                 project_name(folder),
                 [*data, *(more or [])],
@@ -118,11 +118,11 @@ def init(
                 blank_is_no,
             )
         ):
-            raise BadInput("there is no data to learn from", "Name your files with --data.")
+            raise BadInput("no training data specified", "Pass your files with --data.")
         else:
             make_project(folder, template, datetime.now(UTC))
-            decided = []
-    for line in decided:
+            notes = []
+    for line in notes:
         note(line)
     say(f"Created the project {folder.resolve().name} in {folder}. Next:")
     for command in (f"cd {shlex.quote(str(folder))}", "tondo deploy"):
@@ -130,7 +130,7 @@ def init(
 
 
 def _ask(question: str, answers: Sequence[str]) -> str:
-    """The user's answer; "" if the command does not run on a terminal."""
+    """Prompts the user and returns the reply, or "" if there is no terminal."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return ""
     note("\n".join([question, *(f"  {number} {each}" for number, each in enumerate(answers, 1))]))

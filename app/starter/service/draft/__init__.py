@@ -1,1 +1,1 @@
-"""Drafts a project from the tables of a user: what to predict, from which features."""
+"""Drafts a project from the user's tables by choosing the label, features and split."""

@@ -1,4 +1,4 @@
-"""States what a drafted model's score depends on, but the data cannot prove."""
+"""Lists the assumptions behind a drafted model's score that the data cannot verify."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def column_assumptions(
     related: Related,
     screening: Screening,
 ) -> Iterator[str]:
-    """What is assumed about the columns that a model reads, with what to do if it is false."""
+    """Yields the assumptions about a model's input columns, each with a remedy."""
     strongest = _strongest(main, inputs, related, screening)
     if inputs:
         label = screening.evidence.outcome.column.name
@@ -57,7 +57,10 @@ def _final_values(view: History | Facts) -> str:
 def label_assumption(
     label: str, time: str, gap: int, subjects: Sequence[tuple[str, ...]], *, is_feature: bool
 ) -> str:
-    """What a split by time assumes. ``is_feature`` says that the model reads earlier labels."""
+    """Returns the assumption that a time-based split makes about the label.
+
+    ``is_feature`` is true if the model uses earlier labels as features.
+    """
     if is_feature:
         return (
             f"The value of {label} is known at its {time}, as later rows read it. If not, add the "
@@ -89,7 +92,7 @@ def _strongest(
 
 
 def _untimed_tables(views: Sequence[History | Facts], screening: Screening) -> Iterator[str]:
-    """The user's tables whose rows are read regardless of when they were written."""
+    """Yields the tables whose rows are read regardless of when they were written."""
     for view in views:
         names = view.features if isinstance(view, Facts) else [*view.numbers, *view.categories]
         source = screening.origin(view.table.name, view.keys[0])[0]

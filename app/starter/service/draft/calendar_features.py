@@ -16,7 +16,7 @@ from tondo.features.durations import DAY, HOUR
 
 
 def calendar_features(table: Table, time: str) -> dict[str, str]:
-    """The parts of the column ``time`` that repeat within the data, as expressions by name."""
+    """Returns expressions, by name, for the calendar parts that recur in the data."""
     zone = table.local_zone or table.format.zone or "UTC"
     instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
     local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
@@ -32,7 +32,7 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
 
 
 def repeats_part(table: Table, time: str, part: str) -> bool:
-    """Whether the column that is named like a calendar feature determines that feature."""
+    """Checks whether an existing column duplicates the calendar feature ``part``."""
     if part not in table.columns:
         return False
     instants = table.columns[time].values.cast(
@@ -44,7 +44,7 @@ def repeats_part(table: Table, time: str, part: str) -> bool:
 
 
 def calendar_notes(table: Table, time: str) -> Iterator[str]:
-    """Says in which time zone the calendar features are computed, if the user named none."""
+    """Yields notes on the time zone of calendar features and on missing times of day."""
     if time and has_some_dates(table.columns[time], table.format.zone or "UTC"):
         yield (
             f"Check: many values of {time} are exactly midnight. If their time of day was lost, "

@@ -21,13 +21,13 @@ from tondo.training.package.arrays import Floats
 
 _MONTH = 365.25 * DAY / 12
 _SLACK, _WEEKDAY_SLACK = 3 * DAY, 7 * DAY
-"""How far some months may be from their mean length: between fixed dates, and between weekdays."""
+"""Allowed deviation from the mean month length, for fixed dates and for fixed weekdays."""
 _FEBRUARY_SHORTFALL = 2.5 * DAY
 _NEARLY_ALL = 0.9
 
 
 def step_lengths(table: Table, key: Sequence[str], time: str) -> Floats:
-    """The distances (µs) between the consecutive times of each series."""
+    """Returns the intervals (µs) between consecutive times in each series."""
     codes, times = key_codes(table, key), numbers(table.columns[time])
     rows = np.flatnonzero((codes >= 0) & is_plausible(times))
     rows = rows[np.lexsort((times[rows], codes[rows]))]
@@ -36,7 +36,7 @@ def step_lengths(table: Table, key: Sequence[str], time: str) -> Floats:
 
 
 def steady_lag(lengths: Floats, ahead: int) -> int:
-    """A lag of at least ``ahead`` (µs) that always hides the same number of steps."""
+    """Returns a lag of at least ``ahead`` (µs) that always spans the same number of steps."""
     if not (step := _months_per_step(lengths) * _MONTH):
         return ahead
     has_fixed_dates = np.quantile(_deviations(lengths), 0.99) <= _FEBRUARY_SHORTFALL
@@ -47,7 +47,7 @@ def steady_lag(lengths: Floats, ahead: int) -> int:
 
 
 def with_steady_windows(history: History, main: Table, time: str, lag: int) -> History:
-    """The history with windows that start mid-step, if both tables follow the calendar."""
+    """Aligns a history's windows to mid-step if both tables use calendar steps."""
     if not history.windows:
         return history
     months = _months_per_step(step_lengths(history.table, history.keys, history.time))
@@ -65,7 +65,7 @@ def with_steady_windows(history: History, main: Table, time: str, lag: int) -> H
 
 
 def _months_per_step(lengths: Floats) -> int:
-    """The usual step in calendar months; 0 for other steps, such as exactly four weeks."""
+    """Returns the typical step in calendar months, or 0 for steps such as four weeks."""
     is_whole = (lengths > _MONTH / 2) & (_deviations(lengths) < _WEEKDAY_SLACK)
     if not len(lengths) or is_whole.mean() < _NEARLY_ALL:
         return 0

@@ -1,4 +1,4 @@
-"""Decides how to learn a column: from which inputs, whose history, and which other tables."""
+"""Chooses the inputs, entity histories and linked tables used to predict a column."""
 
 from __future__ import annotations
 
@@ -74,14 +74,14 @@ _MOST_NUMBERS, _MOST_HISTORIES = 3, 3
 _MANY_VALUES = 20
 _FEW_IDS = 100
 _FEWEST_EVENTS = 2
-"""Events that an entity must have on average for its history to say something."""
+"""The minimum average number of events per entity for a history to be useful."""
 
 
 @dataclass(frozen=True, slots=True)
 class Choices:
-    """How to learn an outcome from tables.
+    """The label, features and split chosen for a drafted project.
 
-    ``inputs`` are columns of the same row that requests have to bring; the model reads those in
+    ``inputs`` are columns of the same row that requests must supply; the model reads those in
     ``categories`` as text, because they are numbered ids. ``time`` is when a row's event happens;
     "" if the table has none. Rows are split at random ``by`` some columns, or by time if there are
     none. ``ahead`` is how long before a row's time the features must be known (µs).
@@ -109,11 +109,11 @@ class Choices:
 
     @property
     def views(self) -> list[History | Facts]:
-        """The histories and the facts."""
+        """All history and fact views."""
         return [*self.histories, *self.facts]
 
     def sources(self) -> dict[str, tuple[Table, str]]:
-        """The tables that the project reads, by name, each with its event time or ""."""
+        """Returns the project's tables by name, each with its event time column or ""."""
         sources = {self.main.name: (self.main, self.time)}
         for view in self.views:
             table, time = sources.get(view.table.name, (view.table, ""))
@@ -129,9 +129,9 @@ def choose(
     times: TimeChoice,
     guidance: Guidance,
 ) -> Choices:
-    """Decides from the data and the user's guidance.
+    """Chooses the features and the split from the data and the user's options.
 
-    Raises BadInput, with the option that decides, if the data does not.
+    Raises BadInput if the data is ambiguous. The hint names the option that resolves it.
     """
     name, label = predicted
     links = find_links(tables, predicted, guidance)
@@ -190,18 +190,23 @@ def choose(
     if not ahead:
         columns = without_totals(main, columns, id_keys, routes, totals, screening)
         columns = without_running_outcomes(main, columns, time, id_keys, screening)
-    possible = _with_possible_ids(routes, main, columns, ids)
-    related = Related(main, times, possible, screening, totals)
+    candidate_routes = _with_possible_ids(routes, main, columns, ids)
+    related = Related(main, times, candidate_routes, screening, totals)
     facts = related.facts
     if ahead:
-        own = [series]
+        entity_keys = [series]
     else:
         columns, facts = drop_determining(main, time, columns, ids, related, screening)
         facts = [*related.with_own_sources(facts)]
-        own = _entities(main, columns, id_keys, subject) if time else []
-        named = _with_tenants(guidance.key, id_keys)
-        if time and named and named not in own and not is_unique(main, named):
-            own.append(named)
+        entity_keys = _entities(main, columns, id_keys, subject) if time else []
+        explicit_key = _with_tenants(guidance.key, id_keys)
+        if (
+            time
+            and explicit_key
+            and explicit_key not in entity_keys
+            and not is_unique(main, explicit_key)
+        ):
+            entity_keys.append(explicit_key)
     time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
     time_parts |= {n for n in columns if is_calendar_part(n) and not screening.keeps(name, n)}
     quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
@@ -214,7 +219,7 @@ def choose(
         quantities.insert(0, label)
     elif ahead:
         screening.note(f"Earlier values of {label} are not read, as it looks beyond --ahead.")
-    elif own:
+    elif entity_keys:
         screening.note(
             f"Earlier values of {label} are not read, as the data does not say when they became "
             "known. To use them, add a table that has them with that time."
@@ -223,7 +228,7 @@ def choose(
     histories = [
         *(
             replace(each, categories=classes)
-            for each in _own_histories(main, time, own, quantities)
+            for each in _own_histories(main, time, entity_keys, quantities)
         ),
         *(_without_suspects(each, screening) for each in related.histories),
     ]
@@ -239,15 +244,15 @@ def choose(
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
     # Facts stand in for an id with many values, but may say little about a channel or a country.
-    described = {n for view in facts for n in view.columns if main.columns[n].distinct > _FEW_IDS}
-    described |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
+    lookup_only = {n for view in facts for n in view.columns if main.columns[n].distinct > _FEW_IDS}
+    lookup_only |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
     if ahead:  # of the row itself, only what the user says is planned that early
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
         _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
         for note in lagged_table_notes(main, views, screening, guidance):
             screening.note(note)
     else:
-        inputs = [*_inputs(main, columns, ids, by, keys, described, screening)]
+        inputs = [*_inputs(main, columns, ids, by, keys, lookup_only, screening)]
     if not (ahead or guidance.key):
         candidates = [n for n in candidates if n not in screening.suspects]
         if memorized := find_memorized(main, outcome, inputs, candidates, by=by, time=time):
@@ -261,8 +266,8 @@ def choose(
     separation = Separation()
     assumptions = []
     if not by:
-        unnamed = [n for n in columns if (name, n) in possible.ids and n not in ids]
-        subjects = [each for each in own if each != (SERIES,)]
+        unnamed = [n for n in columns if (name, n) in candidate_routes.ids and n not in ids]
+        subjects = [each for each in entity_keys if each != (SERIES,)]
         keys_to_try = subjects or [(n,) for n in unnamed[:_MOST_HISTORIES]]
         separation = separate(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
         split_notes += separation.notes
@@ -280,7 +285,7 @@ def choose(
             screening.note(f"{column} has lists, and the model reads only their length.")
         if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
             screening.note(
-                f"The model learns about each {column}, and is tested on those that it has seen. "
+                f"The model is tested on {column} values that it has seen in training. "
                 f"To test it on new ones, add --key {column}."
             )
     for column in keys:
@@ -291,8 +296,10 @@ def choose(
     require_links(guidance, routes, unused)
     require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
     require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
-    read = [(name, column) for column in (label, time, *inputs, *keys)]
-    explain_omissions([t for t in tables if t.name not in unused], read, views, routes, screening)
+    used_columns = [(name, column) for column in (label, time, *inputs, *keys)]
+    explain_omissions(
+        [t for t in tables if t.name not in unused], used_columns, views, routes, screening
+    )
     numeric = [(name, column) for column in inputs if column not in ids]
     for note in quantity_notes(numeric, views, routes, screening, guidance):
         screening.note(note)
@@ -329,7 +336,7 @@ def choose(
 
 
 def _without_suspects(view: _View, screening: Screening) -> _View:
-    """A column that is a leak by way of one link is not read by way of another."""
+    """Removes suspected leaks from a view, even those detected through another link."""
 
     def safe(names: Iterable[str]) -> list[str]:
         return [n for n in names if screening.label(view.table.name, n) not in screening.suspects]
@@ -343,7 +350,7 @@ def _without_suspects(view: _View, screening: Screening) -> _View:
 def _with_possible_ids(
     routes: Routes, main: Table, columns: Sequence[str], ids: Collection[str]
 ) -> Routes:
-    """The routes, with the columns that may be entities as ids if no name points to any.
+    """Marks likely entity columns as ids if none was recognized by name.
 
     A running total in a linked table only shows as a leak when rows are grouped by its entity.
     """
@@ -365,7 +372,7 @@ def _series_note(main: Table, series: Sequence[str], time: str) -> str:
     repeats = "" if is_unique(main, [*series, time]) else f", some with several rows at one {time}"
     return (
         f"{main.name} has {count:,} series, one for each {' and '.join(series)}{repeats}. "
-        "--key names other columns."
+        "Use --key to choose other columns."
     )
 
 
@@ -376,7 +383,7 @@ def _note_unplanned(
     histories: Sequence[History],
     screening: Screening,
 ) -> None:
-    """Says why a forecast does not read these columns of the row that it predicts."""
+    """Records why a forecast omits these columns of the predicted row."""
     past = {name for each in histories if each.table.name == main.name for name in each.numbers}
     for name in names:
         why = "it may not be known that far ahead"
@@ -400,10 +407,14 @@ def _with_tenants(key: Sequence[str], whole_keys: Mapping[str, tuple[str, ...]])
 def _entities(
     main: Table, columns: Sequence[str], ids: Mapping[str, tuple[str, ...]], subject: Subject | None
 ) -> list[tuple[str, ...]]:
-    """The keys of whatever several rows of the table are about, such as a customer."""
+    """Returns the keys of entities, such as customers, that appear in several rows."""
     sizes = {name: count_groups(key_codes(main, ids[name])) for name in columns if name in ids}
-    about = [n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _FEWEST_EVENTS]
-    keys = [ids[name] for name in sorted(about, key=lambda name: -sizes[name])[:_MOST_HISTORIES]]
+    recurring = [
+        n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _FEWEST_EVENTS
+    ]
+    keys = [
+        ids[name] for name in sorted(recurring, key=lambda name: -sizes[name])[:_MOST_HISTORIES]
+    ]
     key = _with_tenants(subject.key if subject else (), ids)
     if key and count_groups(key_codes(main, key)) <= main.rows / _FEWEST_EVENTS:
         return list(dict.fromkeys([*keys, key]))
@@ -421,7 +432,7 @@ def _own_histories(
 def _split(
     main: Table, outcome: Outcome, time: str, subject: Subject | None
 ) -> tuple[Sequence[str], list[str]]:
-    """The columns by which rows are split at random, or none to split by time, with notes."""
+    """Returns the columns for a random split (empty for a time-based split) and notes."""
     if subject is None or (time and (not subject.has_one_outcome or is_unique(main, subject.key))):
         by = [] if time else row_identity(main, outcome.column)
         return by, [random_split_note(main, by)] if by else []
@@ -436,7 +447,7 @@ def _split(
 
 
 def _has_one_time(main: Table, key: Sequence[str], time: str) -> bool:
-    """Whether the rows of each group are simultaneous, as the lines of an order are."""
+    """Checks whether each group's rows share one time, like the lines of an order."""
     is_finer = count_groups(key_codes(main, [*key, time])) > count_groups(key_codes(main, key))
     return not is_finer and main.columns[time].distinct >= _MANY_VALUES
 
@@ -444,7 +455,7 @@ def _has_one_time(main: Table, key: Sequence[str], time: str) -> bool:
 def _without_group_names(
     main: Table, inputs: Sequence[str], key: Sequence[str], screening: Screening
 ) -> list[str]:
-    """The inputs without a text or a serial number that only names the groups of the split."""
+    """Removes an input that only identifies the split's groups."""
     column = main.columns[key[0]]
     if len(key) > 1 or len(inputs) == 1 or column.name not in inputs or not column.is_key:
         return list(inputs)
@@ -462,15 +473,15 @@ def _inputs(
     ids: Collection[str],
     by: Sequence[str],
     keys: Collection[str],
-    described: Collection[str],
+    lookup_only: Collection[str],
     screening: Screening,
 ) -> Iterator[str]:
-    """The columns that the model reads from a request. An id is one only if it has few values."""
+    """Yields the columns that requests supply. Ids qualify only if they have few values."""
     for name in columns:
         column = main.columns[name]
         is_split_key = name in by and len(by) == 1
         # A model should judge people by what is known about them, and not learn who they are.
-        is_hidden = is_split_key or name in described or names_a_person(name)
+        is_hidden = is_split_key or name in lookup_only or names_a_person(name)
         if name not in ids or (is_category(column) and not is_hidden):
             yield name
         elif name not in keys:
@@ -486,11 +497,11 @@ def _no_time_to_forecast(main: Table) -> BadInput:
         if column.dtype == "time" and column.known < main.rows:
             return BadInput(
                 f"{column.name} is empty in {main.rows - column.known:,} of {main.rows:,} rows, "
-                "so nothing can be predicted ahead",
-                "Give every row its time, without merged cells, or leave out --ahead.",
+                "so forecasting is not possible",
+                "Fill in the time in every row, without merged cells, or remove --ahead.",
             )
-    what = f"{main.name} has no time, so nothing can be predicted ahead"
-    return BadInput(what, "Leave out --ahead.")
+    message = f"{main.name} has no time, so forecasting is not possible"
+    return BadInput(message, "Remove --ahead.")
 
 
 def _nothing_to_learn(
@@ -498,11 +509,11 @@ def _nothing_to_learn(
 ) -> BadInput:
     reasons = [f"{n} is left out, because {screening.left_out[n]}." for n in screening.suspects]
     reasons += [f"{name} is not used, because {why}." for name, why in unused.items()]
-    reasons = reasons or ["Add tables with --data, or name another column."]
+    reasons = reasons or ["Add tables with --data, or predict another column."]
     if time:
         reasons.append("To forecast it from its earlier values, add a horizon such as --ahead 7d.")
     return BadInput(
-        f"{main.name} has no column from which {outcome.column.name!r} could be learned",
+        f"{main.name} has no column from which {outcome.column.name!r} can be predicted",
         " ".join(reasons),
     )
 
@@ -516,6 +527,6 @@ def _with_prepared(choices: Choices, changes: Mapping[str, Sequence[str]]) -> Ch
             raise BadInput(
                 f"{name} is too large to prepare here: the project needs a copy that "
                 f"{' and '.join(prepared[name])}",
-                "Make that change in the file, or start with a part of its rows.",
+                "Make that change in the file, or start with a subset of its rows.",
             )
     return replace(choices, prepared=prepared)

@@ -11,11 +11,11 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 
 MARGIN = 2 * HOUR
-"""Moves the edge of a lag or a window so far from such times that none crosses it."""
+"""Offsets lag and window boundaries so that daylight saving never moves a row across one."""
 
 
 def moves_with_clocks(table: Table, time: str) -> bool:
-    """Whether all rows have one local time of day, whose UTC offset changes during the year."""
+    """Checks whether all rows share a local time of day subject to daylight saving."""
     if not time:
         return False
     times = np.unique(table.columns[time].times)

@@ -22,25 +22,24 @@ _COMPACT_CLOCK = r"^([0-5]?\d([0-5]\d)?|[0-2]?\d[0-5]\d[0-5]\d)$"
 
 
 def with_named_time_of_day(table: Table, date: str, clock: str) -> Table:
-    """The table with the times of day in ``clock`` added to ``date``. Raises BadInput."""
+    """Adds the times of day in ``clock`` to ``date``. Raises BadInput if invalid."""
     if not _has_only_dates(table, date):
-        raise BadInput(f"{date} already has times of day", f"Leave {clock} out of --time.")
+        raise BadInput(f"{date} already has times of day", f"Remove {clock} from --time.")
     times = _combine(table, date, clock)
     if times.known < MOSTLY * table.columns[date].known:
         example = table.columns[clock].values.filter(times.values.is_null())[0].as_py()
         raise BadInput(
             f"{clock} is {'empty' if example is None else repr(example)} in a row of {table.name}, "
             f"and has a time of day in only {times.known:,} of its {table.rows:,} rows",
-            f"Write times of day like 14:30, 14:30:05 or 2:30 PM, or leave {clock} out of --time.",
+            f"Write times of day like 14:30, 14:30:05 or 2:30 PM, or remove {clock} from --time.",
         )
     return _with_times(table, times, clock)
 
 
 def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_main: bool) -> Table:
-    """The table with the time of day that is named like ``date``, as order_time is like order_date.
+    """Merges ``date`` with its time-of-day column, such as order_date with order_time.
 
-    If it is unclear whether a column belongs to the date, there is a note instead. ``reserved``
-    columns have another use.
+    Adds a note instead if the match is uncertain. Skips ``reserved`` columns.
     """
     if not _has_only_dates(table, date):
         return table
@@ -52,7 +51,7 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
         if _is_clock_without_colons(column):
             notes.append(
                 f"Check: if {prefix}{name} is the time of day of {date}, write it like 14:30 "
-                f"and add --time {prefix}{date},{name}. Now the rows of a day have no order."
+                f"and add --time {prefix}{date},{name}. Otherwise, same-day rows are unordered."
             )
         if column.dtype != "str":
             continue

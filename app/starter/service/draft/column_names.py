@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Table, Column]:
-    """The table and column for ``COLUMN`` or ``TABLE.COLUMN``.
+    """Resolves ``COLUMN`` or ``TABLE.COLUMN`` to a table and a column.
 
     A column can be spelled as in the file's header or as in the definitions; case, accents, spaces,
     punctuation and a unit in brackets only matter if they tell two columns apart. ``option`` is the
@@ -27,27 +27,27 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
     """
     matches = _matches(tables, spelling)
     if not matches:
-        known = [name for table in tables for name in table.columns]
-        hint = did_you_mean(plain(spelling.rpartition(".")[2]), known, "columns")
-        raise BadInput(f"there is no column {spelling!r}", hint)
+        column_names = [name for table in tables for name in table.columns]
+        hint = did_you_mean(plain(spelling.rpartition(".")[2]), column_names, "columns")
+        raise BadInput(f"column {spelling!r} not found", hint)
     if len(matches) > 1:
         is_spread = len({table.name for table, _ in matches}) > 1
         names = [f"{table.name}.{name}" if is_spread else name for table, name in matches]
-        what = "is in several tables" if is_spread else "matches several columns"
+        problem = "is in several tables" if is_spread else "matches several columns"
         choices = " or ".join(map(shlex.quote, names))
         advice = _odd_file(tables, matches[0][0]) or _same_headers([t for t, _ in matches])
-        raise BadInput(f"{spelling!r} {what}", f"{advice}Write {option} {choices}.")
+        raise BadInput(f"{spelling!r} {problem}", f"{advice}Write {option} {choices}.")
     table, name = matches[0]
     if name not in table.columns:
         raise BadInput(
             f"column {name!r} of {table.name} cannot be read: {table.left_out[name]}",
-            f"Correct the file, or name another column with {option}.",
+            f"Fix the file, or choose another column with {option}.",
         )
     return table, table.columns[name]
 
 
 def _same_headers(tables: Sequence[Table]) -> str:
-    """A sentence on how to make one table of files with the same columns, or ""."""
+    """Returns a hint on combining files with identical columns into one table, or ""."""
     if len({t.name for t in tables}) < 2 or len({frozenset(t.headers) for t in tables}) > 1:
         return ""
     return (
@@ -57,7 +57,7 @@ def _same_headers(tables: Sequence[Table]) -> str:
 
 
 def _odd_file(tables: Sequence[Table], table: Table) -> str:
-    """A sentence on the file that keeps numbered files from being one table, or ""."""
+    """Returns a hint about a numbered file whose header differs from the rest, or ""."""
     series = [t for t in tables if re.sub(r"\d", "", t.name) == re.sub(r"\d", "", table.name)]
     shapes = [set(each.headers) for each in series]
     usual = max(shapes, key=shapes.count)
@@ -65,13 +65,13 @@ def _odd_file(tables: Sequence[Table], table: Table) -> str:
     if set(odd.headers) == usual:
         return ""
     return (
-        f"{odd.path.name} has other columns than {series[shapes.index(usual)].path.name}, so each "
-        "file is a table until their headers match. "
+        f"{odd.path.name} has different columns from {series[shapes.index(usual)].path.name}, so "
+        "each file is a separate table until their headers match. "
     )
 
 
 def _matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
-    """The columns that match a spelling best, including those that were left out."""
+    """Returns the columns that best match a spelling, including omitted columns."""
     matches = [
         (distance, table, name)
         for table in tables
@@ -84,17 +84,19 @@ def _matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
     best = {t.name: min(d for d, other, _ in matches if other is t) for _, t, _ in matches}
     if any(distance < _NO_UNIT for distance in best.values()):
         best = {name: distance for name, distance in best.items() if distance < _NO_UNIT}
-    found = {(t.name, name): t for distance, t, name in matches if distance == best.get(t.name)}
-    return [(table, name) for (_, name), table in found.items()]
+    best_matches = {
+        (t.name, name): t for distance, t, name in matches if distance == best.get(t.name)
+    }
+    return [(table, name) for (_, name), table in best_matches.items()]
 
 
 def find_table(tables: Sequence[Table], spelling: str) -> Table:
-    """The table with this name or file name. Raises BadInput unless exactly one matches."""
+    """Finds a table by name or file name. Raises BadInput unless exactly one matches."""
     matches = [table for table in tables if table.name == spelling]
     matches = matches or [table for table in tables if _is_named(table.name, table.path, spelling)]
     if len(matches) != 1:
         hint = did_you_mean(spelling, [table.name for table in tables], "tables")
-        raise BadInput(f"there is no table {spelling!r}", hint)
+        raise BadInput(f"table {spelling!r} not found", hint)
     return matches[0]
 
 
@@ -105,7 +107,7 @@ def may_name(spelling: str, table: str, path: Path, name: str, header: str) -> b
 
 
 def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
-    """Candidate column names, with and without a table prefix. Both parts may contain dots."""
+    """Yields a spelling with and without its table prefix. Both parts may contain dots."""
     yield spelling
     for dot in re.finditer(r"\.", spelling):
         if _is_named(table, path, spelling[: dot.start()]):
@@ -122,7 +124,7 @@ _UNIT = re.compile(r"\s*[(\[][^()\[\]]*[)\]]\s*$")
 
 
 def _distance(spelling: str, name: str, header: str) -> int | None:
-    """How loosely a spelling matches a column; None if it does not."""
+    """Returns how loosely a spelling matches a column, or None for no match."""
     if spelling.strip() in (name, header):
         return _EXACT
     if not _folded(spelling):
@@ -135,5 +137,5 @@ def _distance(spelling: str, name: str, header: str) -> int | None:
 
 
 def _folded(name: str) -> str:
-    """Only the letters and digits, without case or accents."""
+    """Normalizes a name to lowercase letters and digits without accents."""
     return "".join(filter(str.isalnum, unicodedata.normalize("NFKD", name).casefold()))

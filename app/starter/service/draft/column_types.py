@@ -1,4 +1,4 @@
-"""Infers the types of a table's columns from all rows that were read, and how to read them."""
+"""Infers column types and parsing options from the rows that were read."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ IsNamed = Callable[[RawColumn], bool]
 
 @dataclass(frozen=True, slots=True)
 class TableTypes:
-    """The findings by column, the format that they need, and notes for the user.
+    """A table's inferred column types, required format options and notes for the user.
 
     ``unread_times`` are the columns that may be times, but are not read as such.
     """
@@ -59,7 +59,7 @@ class TableTypes:
 def table_types(
     columns: Sequence[RawColumn], format: Format, is_time: IsNamed, is_outcome: IsNamed
 ) -> TableTypes:
-    """Infers types. Raises BadInput, with the option that decides, for ambiguous values."""
+    """Infers column types. Raises BadInput, suggesting an option, for ambiguous values."""
     values = {raw.name: Values.of(raw.texts()) for raw in columns if raw.parts}
     dated = [raw for raw in columns if raw.parts and is_like_dates(values[raw.name])]
     notes = []
@@ -131,7 +131,7 @@ def table_types(
 
 
 def _context(raw: RawColumn, format: Format) -> Column:
-    """The context for trying conversions. Whether times need a zone is found out later."""
+    """Returns the context for trial conversions. The time zone is checked later."""
     format = replace(format, times=format.times or "UTC")
     return Column(raw.files[0].name, raw.name, 1, format, format.decimal or raw.decimal)
 
@@ -139,7 +139,7 @@ def _context(raw: RawColumn, format: Format) -> Column:
 def _finding(
     raw: RawColumn, format: Format, values: Values | None, is_time: bool, is_outcome: bool
 ) -> Finding:
-    """One type for the parts of a column, which may be text in one file and typed in another."""
+    """Infers one type for a column that may be text in one file and typed in another."""
     if raw.problem:
         return Finding(None, raw.problem)
     typed = [_of_typed(raw, part) for part in raw.typed]
@@ -158,7 +158,7 @@ def _finding(
 def _of_typed(raw: RawColumn, values: pa.Array) -> Finding:
     dtype, why = natural_type(values.type)
     if dtype and dtype.startswith("map"):
-        return Finding(None, "init makes no features from maps. Give each key its own column.")
+        return Finding(None, "init does not support maps. Give each key its own column.")
     if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
         return Finding(None, "it has lists of objects. Store those as the rows of a separate file.")
     if pa.types.is_duration(values.type):
@@ -210,7 +210,7 @@ def _plain_type(column: Column, texts: pa.Array) -> str | None:
 def _as_times(
     raw: RawColumn, format: Format, finding: Finding, *, is_required: bool
 ) -> Finding | None:
-    """Whether a column of numbers has times. Raises BadInput if it must, and has none."""
+    """Tries to read a numeric column as times. Raises BadInput on failure if required."""
     if finding.unit or finding.dtype is None:
         return None
     column = _context(raw, format)
@@ -224,11 +224,11 @@ def _as_times(
     if times is None:
         times = _times_with_gaps(raw, column, numbers, is_required=is_required)
     if is_required and (times is None or times.dtype is None):
-        hint = "If they count from 1970, name their unit with --times s, ms, us or ns."
+        hint = "If they count from 1970, specify their unit with --times s, ms, us or ns."
         if pc.max(numbers).as_py() < _SMALL:
             hint = (
-                "Name a column of dates, or a year of four digits and its other parts, as in "
-                "--time year,month. To go on without a time, use --time none."
+                "Pass a date column, or a four-digit year and its other parts, as in "
+                "--time year,month. To continue without a time, use --time none."
             )
         raise BadInput(
             f"{raw.files[0].name}: {raw.name} has numbers such as {numbers.drop_null()[0]}, which "

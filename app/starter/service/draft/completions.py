@@ -1,4 +1,4 @@
-"""Finds values of linked events that may be written when the event ends, as a rating is."""
+"""Finds values, such as ratings, that may only be written when a linked event ends."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _FEW, _STANDARD_ERRORS = 0.05, 3
 
 
 def completion_times(table: Table, time: str) -> list[str]:
-    """The times after ``time`` at which a row may have been written again, such as closed_at."""
+    """Returns the time columns, such as closed_at, that may mark a later row update."""
     starts, names = numbers(table.columns[time]), []
     for name, column in table.columns.items():
         if column.dtype == "time" and not _PLANNED.search(name):
@@ -33,7 +33,7 @@ def completion_times(table: Table, time: str) -> list[str]:
 
 
 class OpenRows:
-    """The rows of a linked table that had begun, but not ended, when each prediction was made.
+    """The linked rows that had started but not ended at each prediction time.
 
     ``keys`` and ``moments`` (µs) describe the predictions. ``period`` names the start and the end.
     """
@@ -56,7 +56,7 @@ class OpenRows:
         self._end, self._companions = end.name, companions(table, end)
 
     def leak(self, column: Column, outcomes: Floats) -> str:
-        """Why a column may bring the future into a prediction; "" if nothing suggests that."""
+        """Returns the reason why a column may leak future data, or ""."""
         is_open = self._counts > 0
         if not is_open.any():
             return ""
@@ -75,15 +75,17 @@ class OpenRows:
 
 
 def _signals(column: Column) -> Iterator[Floats]:
-    """Whether a value is missing, which text it is, or how high and how extreme a number is."""
+    """Yields numeric encodings of a column: missingness, categories, rank and extremeness."""
     values = numbers(column)
     is_missing = np.isnan(values)
     yield is_missing.astype(np.float64)
     for text in counted_values(column):
         yield np.asarray(pc.equal(column.values, text).fill_null(False), np.float64)
     if column.dtype != "str" and not is_missing.all():
-        known = np.sort(values[~is_missing])
-        ranks = np.where(is_missing, 0, np.searchsorted(known, values) / len(known) - 0.5)
+        sorted_values = np.sort(values[~is_missing])
+        ranks = np.where(
+            is_missing, 0, np.searchsorted(sorted_values, values) / len(sorted_values) - 0.5
+        )
         yield from (ranks, np.abs(ranks))
 
 

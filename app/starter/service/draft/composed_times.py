@@ -1,4 +1,4 @@
-"""Decides whether columns such as year and month are the time of a table's rows, and adds it."""
+"""Builds a table's event time from columns such as year and month."""
 
 from __future__ import annotations
 
@@ -36,12 +36,16 @@ _EVENT = re.compile(
     r"|obs(ervation)?|survey|period|fiscal"
 )
 _FEWEST_TIMES = 3
-"""One each for training, validation and test."""
+"""Training, validation and test each need at least one distinct time."""
 _FEWEST_YEARS, _MOST_KEYS = 10, 8
 
 
 def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tuple[Table, str]:
-    """The table with the time that ``--time`` names in parts, and its name. Raises BadInput."""
+    """Builds an event time from the columns passed to ``--time``.
+
+    Returns the table and the new column's name. Raises BadInput if the columns do not form a usable
+    time.
+    """
     units = [unit_and_topic(table.headers.get(name, name))[0] for name in names]
     if table.columns[names[0]].has_years:
         units[0] = "year"
@@ -49,7 +53,7 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
     if sorted(units) not in map(sorted, COMBINATIONS):
         raise BadInput(
             f"{', '.join(names)} cannot be combined into a time",
-            "Name the year first, then a quarter, a week, or month, day, hour and minute, as in "
+            "List the year first, then a quarter, a week, or month, day, hour and minute, as in "
             "--time year,month,day.",
         )
     parts = parts_of(table, dict(zip(units, names, strict=True)))
@@ -58,7 +62,7 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
         example = ", ".join(f"{n} is {table.columns[n].values[row].as_py()!r}" for n in names)
         raise BadInput(
             f"many rows of {table.name} have no valid time in {parts}, such as where {example}",
-            "Write years with four digits and months as 1 to 12 or by name, or name other columns.",
+            "Write years with four digits and months as 1 to 12 or by name, or use other columns.",
         )
     if is_main and parts.values.distinct < _FEWEST_TIMES:
         raise BadInput(
@@ -71,7 +75,7 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
 def with_main_time(
     table: Table, label: str, time: str, guidance: Guidance, *, is_forecast: bool
 ) -> tuple[Table, str]:
-    """The table to learn from and its event time, which is ``time`` if it already has one.
+    """Returns the main table and its event time column, which is ``time`` if set.
 
     If it is unclear whether some parts are the time, the user is asked, or else gets a note. For a
     forecast, which needs a time, that raises BadInput.
@@ -100,13 +104,13 @@ def with_main_time(
     else:
         note = (
             f"Check: {doubt}. If so, add {parts.option()}: rows are now split at random, so the "
-            "score may be too high for later ones."
+            "score may be too high for future rows."
         )
     return replace(table, notes=[*table.notes, note]), ""
 
 
 def with_linked_time(table: Table) -> Table:
-    """A linked table with the time that it has in parts, or with a note if that is unclear."""
+    """Builds a linked table's event time from date parts, or adds a note if unsure."""
     candidates = [] if time_of_events(table) else _candidates(table, "")
     for parts in candidates:
         if _is_certain(table, parts):
@@ -130,7 +134,7 @@ def _add(table: Table, parts: TimeParts, hint: str = "") -> tuple[Table, str]:
 
 
 def _candidates(table: Table, label: str) -> list[TimeParts]:
-    """The times in parts that are not named like an attribute, the most exact first."""
+    """Returns candidate date parts, most precise first, except attributes like birth year."""
     candidates = [
         parts
         for parts in find_parts(table, [name for name in table.columns if name != label])
@@ -140,13 +144,16 @@ def _candidates(table: Table, label: str) -> list[TimeParts]:
 
 
 def _is_certain(table: Table, parts: TimeParts) -> bool:
-    """A year alone may be a car's model year, unless the same things are measured in each."""
+    """Checks whether the date parts are clearly the event time.
+
+    A year alone may be a car's model year, unless the same entities are measured every year.
+    """
     times = parts.values
     is_usable = times.distinct >= _FEWEST_TIMES and times.times.max() <= SystemClock().now()
     if not (is_usable and table.is_complete and _EVENT.fullmatch(parts.topic)):
         return False
     year, *others = parts.columns.values()
-    # One mean that fills the gaps makes no decimal years, and a "time" of 1987.3 may be seconds.
+    # A single imputed mean does not imply decimal years, and a "time" of 1987.3 may be seconds.
     has_fractions = len(np.unique(numbers(table.columns[year]) % 1)) > _FEWEST_TIMES and (
         "year" in parts.columns or year != "time"
     )
@@ -154,7 +161,7 @@ def _is_certain(table: Table, parts: TimeParts) -> bool:
 
 
 def _is_panel(table: Table, year: str) -> bool:
-    """Whether the table is one or more series with a row for most of its years."""
+    """Checks whether a table is panel data, where each series has a row for most years."""
     years = table.columns[year]
     if years.is_unique:
         steps = np.diff(np.sort(numbers(years)))

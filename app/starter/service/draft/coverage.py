@@ -1,4 +1,4 @@
-"""Points out tables and columns that cover only a part of the time that the model learns from."""
+"""Warns about tables and columns that cover only part of the training period."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from tondo.features.reading.value_changes import abrupt_change
 from tondo.training.package.arrays import Floats
 
 _NOTABLE = 0.03
-"""The share of the rows, or of the time, that a hole must cover."""
+"""The minimum fraction of rows, or of the time range, for a gap to be reported."""
 _IMPROBABLE = 1e-9
 _SLICES, _SLICE_ROWS, _CUTS = 20, 30, 25
 
 
 def coverage_notes(choices: Choices) -> Iterator[str]:
-    """Warnings about periods without rows, without matches, without values or in another unit."""
+    """Warns about periods with missing rows, matches or values, or a different unit."""
     main, time = choices.main, choices.time
     if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
         return
@@ -55,28 +55,28 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
 
 
 def _hole_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
-    """A warning if a table starts late, ends early, or pauses much longer than it usually does."""
+    """Warns if a table starts late, ends early or has an unusually long gap."""
     times = np.unique(real_times(table.columns[time].times))
     if len(times) < 2:
         return
     gaps = np.diff(times)
-    first, last = predictions[0], predictions[-1]
+    start, end = predictions[0], predictions[-1]
     # Nights and weekends recur, so they are among the usual gaps.
-    usual = np.sort(gaps)[max(len(gaps) // 2, len(gaps) - 6)]
-    is_regular = usual < 1.2 * gaps.min()
-    shortest = max((1.5 if is_regular else 4) * usual, _NOTABLE * (last - first))
+    typical_gap = np.sort(gaps)[max(len(gaps) // 2, len(gaps) - 6)]
+    is_regular = typical_gap < 1.2 * gaps.min()
+    min_gap = max((1.5 if is_regular else 4) * typical_gap, _NOTABLE * (end - start))
     holes = []
-    if times[0] - first > shortest and (predictions < times[0]).mean() > _NOTABLE:
+    if times[0] - start > min_gap and (predictions < times[0]).mean() > _NOTABLE:
         holes.append(f"before {_date(times[0])}")
-    overlaps = np.minimum(times[1:], last) - np.maximum(times[:-1], first)
-    for index in np.flatnonzero(overlaps > shortest)[:3]:
+    overlaps = np.minimum(times[1:], end) - np.maximum(times[:-1], start)
+    for index in np.flatnonzero(overlaps > min_gap)[:3]:
         holes.append(f"between {_date(times[index])} and {_date(times[index + 1])}")
-    if last - times[-1] > shortest and (predictions > times[-1]).mean() > _NOTABLE:
+    if end - times[-1] > min_gap and (predictions > times[-1]).mean() > _NOTABLE:
         holes.append(f"after {_date(times[-1])}")
     if holes:
         yield (
             f"Check: {table.name} has no rows {' or '.join(holes)}, but the labels run from "
-            f"{_date(first)} to {_date(last)}. If its export is incomplete, its counts are too low "
+            f"{_date(start)} to {_date(end)}. If its export is incomplete, its counts are too low "
             "and its latest values stale: add the missing rows, and run init again."
         )
 
@@ -97,7 +97,7 @@ def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> 
             changes.append(f"{column.name} {change}")
     if changes:
         yield (
-            f"Check: in {table.name}, {'; '.join(changes)}. If the way of recording it has "
+            f"Check: in {table.name}, {'; '.join(changes)}. If the recording method has "
             "changed, correct the file."
         )
 
@@ -117,16 +117,16 @@ def _largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
 
 
 def _longest_run(times: Floats, is_missing: Mask) -> str:
-    """The longest period in which all rows lack something; "" if chance explains it."""
+    """Describes the longest run of missing values, or returns "" if it may be chance."""
     is_timed = is_plausible(times)
     times, is_missing = times[is_timed], is_missing[is_timed]
     if is_missing.all() or not is_missing.any():
         return ""
-    known, missing = np.unique(times[~is_missing]), times[is_missing]
-    missing = missing[~np.isin(missing, known)]
+    present_times, missing = np.unique(times[~is_missing]), times[is_missing]
+    missing = missing[~np.isin(missing, present_times)]
     if not len(missing):
         return ""
-    runs = np.searchsorted(known, missing)
+    runs = np.searchsorted(present_times, missing)
     run = missing[runs == np.bincount(runs).argmax()]
     if len(run) < _NOTABLE * len(times) or is_missing.mean() ** len(run) > _IMPROBABLE:
         return ""

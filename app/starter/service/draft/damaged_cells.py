@@ -1,4 +1,4 @@
-"""Names cells that can be read but look damaged: ids that lost digits, and absurd numbers."""
+"""Reports cells that parse but look corrupted, such as rounded ids and huge numbers."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.names import is_named_like_an_id
 
 LARGEST_NUMBER = float(np.finfo(np.float32).max)
-"""Models compute with 32-bit floats."""
+"""The largest value that models can handle, since they use 32-bit floats."""
 SCIENTIFIC = r"^\s*\d(?:[.,]\d+)?[eE]\+?\d\d?\s*$"
 ROUNDED = r"^\s*\d(?:[.,]\d{1,10})?[eE]\+[1-9]\d\s*$"
-"""How a spreadsheet shortens a long number."""
+"""Matches a long number that a spreadsheet has rounded to scientific notation."""
 EXPORT_IN_FULL = "Export the column again as text, with all its digits."
 
 
 def first_cell(raw: RawColumn, pattern: str) -> str:
-    """Names the first cell that matches a regular expression; "" if none does."""
+    """Describes the first cell that matches a regular expression, or returns ""."""
     for part in raw.parts:
         if (index := pc.index(pc.match_substring_regex(part.texts, pattern), True).as_py()) >= 0:
             text = part.texts[index].as_py()
@@ -31,38 +31,40 @@ def first_cell(raw: RawColumn, pattern: str) -> str:
 
 
 def damaged_code_notes(raw: RawColumn, finding: Finding) -> Iterator[str]:
-    """Notes on codes that were rounded, or that occur in two forms, such as 000142 and 142."""
+    """Warns about codes that were rounded or have two forms, such as 000142 and 142."""
     if finding.dtype != "str" or not raw.parts:
         return
     if cell := first_cell(raw, ROUNDED):
         yield (
             f"Check: {cell}, which a spreadsheet seems to have rounded. It is read as text, so "
-            f"different ids may be merged, and links by it may fail. {EXPORT_IN_FULL}"
+            f"different ids may be merged, and joins on it may fail. {EXPORT_IN_FULL}"
         )
     texts = raw.texts().drop_null().unique()
     texts = texts.filter(pc.invert(pc.is_in(texts, pa.array([*finding.read_as], pa.string()))))
     unpadded = pc.replace_substring_regex(texts, r"^'?([\pL_-]*)0*(\d+)(?:\.0)?$", r"\1\2")
-    yield from _variant_notes(raw, texts, unpadded, least=1)
+    yield from _variant_notes(raw, texts, unpadded, min_pairs=1)
     if is_named_like_an_id(raw.name):  # a few random ids differ only in case by chance
         yield from _variant_notes(raw, texts, pc.utf8_lower(texts), max(1, RARE * len(texts)))
 
 
-def _variant_notes(raw: RawColumn, texts: pa.Array, plain: pa.Array, least: float) -> Iterator[str]:
-    """A note if enough of the distinct ``texts`` have the same ``plain`` form as another."""
-    forms, counts = plain.value_counts().flatten()
+def _variant_notes(
+    raw: RawColumn, texts: pa.Array, normalized: pa.Array, min_pairs: float
+) -> Iterator[str]:
+    """Warns if enough distinct strings have the same normalized form."""
+    forms, counts = normalized.value_counts().flatten()
     shared = forms.filter(pc.greater(counts, 1))
-    if len(shared) >= least:
-        first, second = texts.filter(pc.equal(plain, shared[0]))[:2].to_pylist()
+    if len(shared) >= min_pairs:
+        first, second = texts.filter(pc.equal(normalized, shared[0]))[:2].to_pylist()
         more = f", as do {len(shared) - 1:,} more such pairs" if len(shared) > 1 else ""
         yield (
             f"Check: {raw.place_of(second)}: {raw.name} has {second!r} besides {first!r} "
-            f"({raw.place_of(first)}). They stay apart{more}. If they mean the same, correct the "
-            "file and run init again."
+            f"({raw.place_of(first)}). They remain distinct{more}. If they are the same value, "
+            "correct the file and run init again."
         )
 
 
 def huge_number_notes(file: str, rows: pa.Table) -> Iterator[str]:
-    """A note for each column of a file that has infinite or absurdly large numbers."""
+    """Warns about each column that has infinite or extremely large numbers."""
     for name, values in zip(rows.column_names, rows.columns, strict=True):
         if not pa.types.is_floating(values.type):
             continue
@@ -72,12 +74,12 @@ def huge_number_notes(file: str, rows: pa.Table) -> Iterator[str]:
             more = f" (and {len(huge) - 3:,} more)" if len(huge) > 3 else ""
             yield (
                 f"Check: {file}: {name} is {cells}{more}. Such numbers are too large for a model, "
-                "and spoil sums and means. Correct or empty those cells, and run init again."
+                "and distort sums and means. Correct or clear those cells, and run init again."
             )
 
 
 def fractional_id_notes(file: str, rows: pa.Table) -> Iterator[str]:
-    """A note for each id that has some fractions left, as a Parquet column of floats may."""
+    """Warns about id columns that contain a few non-integer values."""
     for name, values in zip(rows.column_names, rows.columns, strict=True):
         if pa.types.is_floating(values.type) and may_say_id(name):
             floats = values.to_numpy()
@@ -85,6 +87,6 @@ def fractional_id_notes(file: str, rows: pa.Table) -> Iterator[str]:
             if 0 < len(fractions) <= (1 - MOSTLY) * (len(values) - values.null_count):
                 yield (
                     f"Check: {file}, row {fractions[0] + 1}: {name} is {floats[fractions[0]]}, so "
-                    "the column is read as a quantity, and links nothing. If it is an id, correct "
-                    "its fractions and run init again."
+                    "the column is read as a quantity, not as a join key. If it is an id, correct "
+                    "the non-integer values and run init again."
                 )

@@ -39,9 +39,9 @@ Feature = tuple[str, str]
 
 
 class DefinitionsFile:
-    """The definitions for predicting the column ``name``.
+    """Generates the feature definitions for predicting the column ``name``.
 
-    ``text`` is their source. ``view_names`` has the name of each of the choices' views.
+    ``text`` is the Python source, and ``view_names`` has a name for each of ``choices.views``.
     """
 
     def __init__(self, choices: Choices, name: str) -> None:
@@ -67,14 +67,14 @@ class DefinitionsFile:
         parts.append(_service(f"{name}_inputs", members, lag))
         if any(_PLUS_MARGIN in part for part in parts):
             parts.insert(0, _MARGIN_DEFINITION)
-        dated = "from datetime import datetime\n\n" if "datetime" in "\n".join(parts) else ""
+        imports = "from datetime import datetime\n\n" if "datetime" in "\n".join(parts) else ""
         title = f'"""What is known when {name} is predicted."""'
-        self.text = "\n\n".join([title, f"{dated}import tondo.features as f", *parts]) + "\n"
+        self.text = "\n\n".join([title, f"{imports}import tondo.features as f", *parts]) + "\n"
 
-    def _new_name(self, *wishes: str) -> str:
-        """The first of some names that no keyword or other definition has."""
-        free = (word(wish) for wish in wishes if word(wish) not in self._taken)
-        name = next(free, "") or unused_name(word(wishes[-1]), self._taken)
+    def _new_name(self, *candidates: str) -> str:
+        """Reserves the first candidate name that is not a keyword or in use."""
+        free = (word(candidate) for candidate in candidates if word(candidate) not in self._taken)
+        name = next(free, "") or unused_name(word(candidates[-1]), self._taken)
         self._taken.add(name)
         return name
 
@@ -128,12 +128,12 @@ class DefinitionsFile:
         text = f"{head}    features={{\n{_pairs(features)}    }},\n"
         if text not in self._views:
             topic = _topic(view.keys, view.table)
-            wishes = [f"{topic}_facts"] if isinstance(view, Facts) else []
-            self._views[text] = self._new_name(*wishes, f"{topic}_{view.table.name}")
+            candidates = [f"{topic}_facts"] if isinstance(view, Facts) else []
+            self._views[text] = self._new_name(*candidates, f"{topic}_{view.table.name}")
         return self._views[text]
 
     def _members(self) -> Iterator[str]:
-        """The views for the service, under a role where the key has another name."""
+        """Yields the service's views, aliased where key column names differ."""
         uses = Counter(self.view_names)
         for view, name in zip(self._choices.views, self.view_names, strict=True):
             pairs = [(k, c) for k, c in zip(view.keys, view.columns, strict=True) if k != c]
@@ -157,12 +157,12 @@ def _topic(keys: Sequence[str], table: Table) -> str:
 
 
 def count_name(history: History) -> str:
-    """The name of the feature that counts the events of a history."""
+    """Returns the name of a history's event count feature."""
     return f"count{_period(history)[0]}"
 
 
 def _period(history: History, margin: str = "") -> tuple[str, str]:
-    """The suffix for names, and the call, of the window in which a history is aggregated."""
+    """Returns the feature name suffix and the ``.over()`` call for a history's window."""
     return _over(history.windows[0], margin) if history.windows else ("", "")
 
 
@@ -185,9 +185,10 @@ def _own_history(history: History, margin: str, *, is_ahead: bool) -> Iterator[F
 
 
 def _linked_history(history: History, margin: str, *, is_own: bool) -> Iterator[Feature]:
-    """``is_own`` says that each entity is predicted once.
+    """Yields the features that aggregate a linked table's events.
 
-    Otherwise a count of all its events would mainly tell how late in the data a row is.
+    ``is_own`` means that each entity is predicted once. Otherwise, an all-time count would mostly
+    reflect how late a row occurs in the data.
     """
     for length, over in (_over(window, margin) for window in history.windows):
         yield f"count{length}", f"f.count(){over}"
@@ -229,7 +230,10 @@ def _facts(facts: Facts) -> Iterator[Feature]:
 
 
 def _current_value(name: str, value: str) -> Iterator[Feature]:
-    """``last`` alone would skip a blank, and return the value of an expired version."""
+    """Yields features for a column's current value, even if it is null.
+
+    ``last`` alone would skip a null and return the value from an expired version.
+    """
     latest, is_set = word(f"{name}_last_set"), word(f"{name}_is_set")
     yield latest, f"f.last({value})"
     yield is_set, f"f.last({value}.is_not_null())"
@@ -246,13 +250,13 @@ def _age(name: str) -> Feature:
 
 
 def _request(choices: Choices, name: str) -> str:
-    """The view of what requests bring, and of their time."""
+    """Returns the source of the request view, with input and calendar features."""
     features = [*request_features(choices)]
     if choices.time:
-        own = {feature for feature, _ in features}
+        input_names = {feature for feature, _ in features}
         calendar = calendar_features(choices.main, choices.time)
         for part, text in calendar.items():
-            if part not in own:
+            if part not in input_names:
                 features.append((part, text))
             elif not repeats_part(choices.main, choices.time, part):
                 features.append((f"{part}_of_request", text))
@@ -268,7 +272,7 @@ def _request(choices: Choices, name: str) -> str:
 
 
 def request_features(choices: Choices) -> Iterator[Feature]:
-    """A feature for each input."""
+    """Yields a feature for each input column."""
     for name in choices.inputs:
         column = choices.main.columns[name]
         if column.dtype == "time":
@@ -285,8 +289,8 @@ def _service(name: str, members: Sequence[str], lag: str) -> str:
     if len(service) <= WIDTH:
         return service
     lines = "".join(f"        {member},\n" for member in members)
-    more = f"    {lag[2:]},\n" if lag else ""
-    return f'{name} = f.FeatureService(\n    "{name}",\n    [\n{lines}    ],\n{more})'
+    lag_line = f"    {lag[2:]},\n" if lag else ""
+    return f'{name} = f.FeatureService(\n    "{name}",\n    [\n{lines}    ],\n{lag_line})'
 
 
 def _column(name: str) -> str:
@@ -294,16 +298,16 @@ def _column(name: str) -> str:
 
 
 def _value(name: str, categories: Sequence[str]) -> str:
-    """A column as the model reads it: the size of a numbered id means nothing, so that is text."""
+    """Returns a column's expression, casting numeric ids to strings to make them categorical."""
     return f"{_column(name)}.cast(str)" if name in categories else _column(name)
 
 
 def _pairs(features: Iterable[Feature]) -> str:
-    """The entries of a dict. Different columns may give the same name, which is then numbered."""
-    named: dict[str, str] = {}
+    """Formats features as dict entries, numbering any duplicate names."""
+    expressions: dict[str, str] = {}
     for name, expression in features:
-        named[unused_name(word(name), named)] = expression
-    return "".join(_entry(name, expression) for name, expression in named.items())
+        expressions[unused_name(word(name), expressions)] = expression
+    return "".join(_entry(name, expression) for name, expression in expressions.items())
 
 
 def _entry(name: str, expression: str) -> str:

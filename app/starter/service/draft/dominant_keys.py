@@ -1,4 +1,4 @@
-"""Points out values of a key, such as -1 or guest, that probably stand for nobody."""
+"""Warns about key values, such as -1 or guest, that are probably placeholders."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _LEAP, _LARGE_SHARE = 5, 0.25
 
 
 def dominant_key_notes(choices: Choices) -> Iterator[str]:
-    """A note for each key of a view, or of the split, that has such values."""
+    """Warns about each view or split key that seems to contain placeholders."""
     keys = [(choices.main, choices.by)] if len(choices.by) == 1 else []
     for view in choices.views:
         keys += [(choices.main, view.columns), (view.table, view.keys)]
@@ -29,13 +29,13 @@ def dominant_key_notes(choices: Choices) -> Iterator[str]:
             yield (
                 f"Check: {name} of {table} is {' or '.join(map(repr, counts))} in "
                 f"{sum(counts.values()):,} of {len(column.values):,} rows, and is used like any "
-                f"other {name}. If that is a placeholder, it ties unrelated rows together: empty "
+                f"other {name}. If that is a placeholder, it ties unrelated rows together: clear "
                 "those cells and run init again."
             )
 
 
 def _suspicious_values(column: Column) -> dict[object, int]:
-    """The rows of each value that is far more frequent than the rest, or says that it is none."""
+    """Returns row counts for values that dominate or look like placeholders."""
     if not column.is_key or column.distinct < _FEWEST_VALUES:
         return {}
     values, rows = column.values.drop_null().value_counts().flatten()
@@ -43,7 +43,7 @@ def _suspicious_values(column: Column) -> dict[object, int]:
     values, counts = values.take(order), np.asarray(rows)[order]
     is_named = np.asarray(pc.match_substring_regex(values.cast(pa.string()), _PLACEHOLDER))
     is_dominant = counts >= max(_LARGE_SHARE * column.known, _LEAP * float(np.median(counts)))
-    # Popularity falls off gradually, whereas a placeholder is a leap above the next value.
+    # Popularity falls off gradually, whereas a placeholder is far more common than the next value.
     for rank in range(1, min(_MOST_PLACEHOLDERS, len(counts) // _FEWEST_VALUES) + 1):
         is_dominant[:rank] |= counts[rank - 1] >= _LEAP * counts[rank]
     is_suspicious = (is_dominant & (counts >= _FEWEST_ROWS)) | (is_named & (counts > 1))

@@ -1,4 +1,4 @@
-"""Finds rows that a file has more than once, and tells copies from rows that only look alike."""
+"""Finds duplicate rows, and distinguishes true copies from coincidental matches."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ _ENOUGH_ROWS = 20
 
 
 def without_duplicates(table: Table, guidance: Guidance) -> Table:
-    """The table with each row once, if an id, a time or the user says that equal rows are copies.
+    """Drops duplicate rows if an id, a time or the user confirms they are copies.
 
     Otherwise all rows stay, with a note, or a warning if more are equal than chance explains.
     """
     drops = guidance.drops_duplicates.get(table.name)
     # An export may number its rows after they were duplicated.
     names = [name for name, column in table.columns.items() if not _is_counter(column, table)]
-    plain = [table.columns[name] for name in names if "<" not in table.columns[name].dtype]
-    if drops is False or not names or any(column.is_unique for column in plain):
+    scalars = [table.columns[name] for name in names if "<" not in table.columns[name].dtype]
+    if drops is False or not names or any(column.is_unique for column in scalars):
         return table
     rows = FileRows(table)
     codes = rows.codes(names)
     if count_groups(combined(codes, rows.files)) == table.rows:
         return table
-    kept = np.sort(np.unique(codes, return_index=True)[1])
-    count = table.rows - len(kept)
-    what = f"{table.name} has {count:,} duplicate {'row' if count == 1 else 'rows'}"
-    proof = next((c.name for c in plain if _identifies(as_key(take(c, kept)), table)), "")
+    unique_rows = np.sort(np.unique(codes, return_index=True)[1])
+    count = table.rows - len(unique_rows)
+    summary = f"{table.name} has {count:,} duplicate {'row' if count == 1 else 'rows'}"
+    proof = next((c.name for c in scalars if _identifies(as_key(take(c, unique_rows)), table)), "")
     unread = [
         n
         for n, why in table.left_out.items()
@@ -49,31 +49,35 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     ]
     if unread and not (proof and is_own_key(proof, table.name)):
         # An id that was not read may tell the rows apart.
-        proof, what = "", f"{what} apart from {' and '.join(unread)}, which init cannot read"
+        proof, summary = "", f"{summary} apart from {' and '.join(unread)}, which init cannot read"
     if drops is None and not proof:
         if unread and _are_coincidences(rows, names):
-            return table.with_note(f"{what}. All of them count.")
+            return table.with_note(f"{summary}. All of them count.")
         if len(names) < len(table.columns) or _are_coincidences(rows, names):
             return table.with_note(_equal_rows_note(table, names, count))
         if table.is_complete:
-            drops = guidance.decides(f"{what}. Should each count only once?")
+            drops = guidance.decides(f"{summary}. Should each count only once?")
     if drops is False:
         return table
     option = f"--duplicates {table.name}"
     if not (table.is_complete and (drops or proof)):
         fix = f"add {option}=drop" if table.is_complete else "remove them from the files"
         return table.with_note(
-            f"Check: {what}, and all of them count. If they are copies, counts, sums and the "
+            f"Check: {summary}, and all of them count. If they are copies, counts, sums and the "
             f"score are wrong: {fix}."
         )
-    note = f"{what}, even with the same {proof}. Each counts once; to count all, add {option}=keep."
-    return _keeping(rows, kept, names).with_note(f"{what}. Each counts once." if drops else note)
+    note = (
+        f"{summary}, even with the same {proof}. Each counts once; to count all, add {option}=keep."
+    )
+    return _keeping(rows, unique_rows, names).with_note(
+        f"{summary}. Each counts once." if drops else note
+    )
 
 
 def _equal_rows_note(table: Table, compared: Sequence[str], count: int) -> str:
     counters = " and ".join(name for name in table.columns if name not in compared)
     rows = "1 row that equals" if count == 1 else f"{count:,} rows that equal"
-    why = f" apart from {counters}" if counters else ", which may be chance"
+    why = f" apart from {counters}" if counters else ", possibly by chance"
     fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove them"
     return f"{table.name} has {rows} an earlier one{why}. All count; if they are copies, {fix}."
 
@@ -84,7 +88,7 @@ def _is_counter(column: Column, table: Table) -> bool:
 
 
 def _identifies(column: Column, table: Table) -> bool:
-    """Whether a column of the distinct rows is an id or a time that only copies share."""
+    """Checks whether a column is an id or a time that only true duplicates would share."""
     rows = len(column.values)
     if column.distinct < _NEARLY_ALL * rows:
         return False
@@ -92,29 +96,29 @@ def _identifies(column: Column, table: Table) -> bool:
         return True
     if rows < _ENOUGH_ROWS:
         return False
-    # If most keys repeat, the rows may be the equal instalments of loans.
+    # If most keys repeat, the rows may be the equal installments of loans.
     is_rare = table.rows - rows <= _FEW * table.rows
     return column.dtype == "time" or (is_rare and is_row_id(column))
 
 
 def _are_coincidences(rows: FileRows, names: Sequence[str]) -> bool:
-    """Whether equal rows are about as common as the rows that differ in one column suggest."""
+    """Checks whether chance explains the duplicates, judging by near-duplicates."""
     codes = [rows.codes([name]) for name in names]
     before = list(accumulate(codes, combined, initial=rows.codes([])))
     equal, expected, after = count_pairs(before.pop()), 0.0, rows.codes([])
-    for name, own in zip(reversed(names), reversed(codes), strict=True):
+    for name, column_codes in zip(reversed(names), reversed(codes), strict=True):
         if (chance := rows.chance([name])) < _NEARLY_ALL:
             near_misses = count_pairs(combined(before[-1], after)) - equal
             expected = max(expected, near_misses * chance / (1 - chance))
         before.pop()
-        after = combined(after, own)
+        after = combined(after, column_codes)
     return equal <= 1.1 * expected + 4 * math.sqrt(expected)
 
 
-def _keeping(rows: FileRows, kept: Ints, names: Sequence[str]) -> Table:
+def _keeping(rows: FileRows, unique_rows: Ints, names: Sequence[str]) -> Table:
     table = rows.table
     return replace(
-        rows.subset(kept),
+        rows.subset(unique_rows),
         steps=(*table.steps, DropDuplicates(tuple(names))),
         changes=(*table.changes, "has no duplicate rows"),
     )

@@ -1,4 +1,4 @@
-"""Points out linked rows that may count before they happened, as those in another zone do."""
+"""Warns about linked rows whose timestamps may be too early, such as from a wrong time zone."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 
 _PERIODS = {"minute": MINUTE, "hour": HOUR, "day": DAY, "week": 7 * DAY}
 _NOTICEABLE, _CHANCE = 0.02, 30
-"""A share of the outcome, and what divided by the number of rows is more than chance explains."""
+"""The explained variance must exceed the first value plus the second divided by the rows."""
 
 
 def recent_row_note(table: str, columns: Sequence[Column], past: Past, evidence: Evidence) -> str:
-    """A warning if the rows just before a prediction say far more than those before them."""
+    """Warns if rows just before a prediction are far more predictive than older rows."""
 
     def explained(start: int, end: int) -> float:
         counts = past.count(start, end)
@@ -40,12 +40,12 @@ def recent_row_note(table: str, columns: Sequence[Column], past: Past, evidence:
 
 
 def mixed_zone_notes(timed: Sequence[Table]) -> Iterator[str]:
-    """A warning if UTC was assumed for some tables, while others state their zone."""
+    """Warns if UTC was assumed for some tables while others have explicit time zones."""
     assumed = [table.name for table in timed if table.zone]
     stated = [table.name for table in timed if not table.zone and table.format.zone is None]
     if assumed and stated:
         yield (
             f"Check: the times of {', '.join(assumed)} have no zone, unlike those of "
             f"{', '.join(stated)}, and are taken as UTC. If they are local, later rows may count "
-            "as earlier ones: name their zone, as in --times America/Los_Angeles."
+            "as earlier ones: specify their zone, as in --times America/Los_Angeles."
         )

@@ -1,4 +1,4 @@
-"""Refuses a ``--link``, ``--key`` or ``--keep`` that would have no effect on the project."""
+"""Rejects a ``--link``, ``--key`` or ``--keep`` that would have no effect on the project."""
 
 from __future__ import annotations
 
@@ -25,17 +25,15 @@ def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str])
             continue
         tables = [target[0], source[0]]
         reasons = [f"{n} is not used, because {unused[n]}." for n in tables if n in unused]
-        ways = [
+        joins = [
             f"{b[0]} is joined by {'.'.join(a)}={'.'.join(b)}."
             for a, b in routes.followed
             if b[0] in tables
         ]
-        other = "Leave out this option, or remove another link with --link TABLE.COLUMN=none."
+        hint = "Remove this option, or remove another link with --link TABLE.COLUMN=none."
         raise BadInput(
             f"--link {'.'.join(source)}={'.'.join(target)} would have no effect",
-            " ".join(
-                [*reasons, "Otherwise, leave out this option."] if reasons else [*ways, other]
-            ),
+            " ".join([*reasons, "Otherwise, remove this option."] if reasons else [*joins, hint]),
         )
 
 
@@ -45,12 +43,12 @@ def require_key(
     by: Sequence[str],
     views: Sequence[History | Facts],
 ) -> None:
-    """Raises BadInput unless the named key splits the rows or, with its tenant, keys a view."""
+    """Raises BadInput unless ``--key`` is used for the split or as a view's key."""
     has_view = any(set(view.columns) == set(whole_key) for view in views)
     if guidance.key and set(guidance.key) != set(by) and not has_view:
         raise BadInput(
             f"--key {','.join(guidance.key)} would have no effect, because no two rows share it",
-            "Name who or what several rows are about, or leave out --key.",
+            "Pass an entity key that several rows share, or remove --key.",
         )
 
 
@@ -61,22 +59,22 @@ def require_kept(
     screening: Screening,
     unused: Mapping[str, str],
 ) -> None:
-    """Raises BadInput unless the model reads every column and table that is to be kept."""
-    read = {screening.label(*column) for column in (*inputs, *_columns(views))}
+    """Raises BadInput unless the model uses every column and table passed to ``--keep``."""
+    used_columns = {screening.label(*column) for column in (*inputs, *_columns(views))}
     for table, name in sorted(guidance.keep):
         label = screening.label(table, name)
         if table in unused:
-            why = f"{table} is not used, because {unused[table]}. Otherwise, leave"
-        elif not name or label in read:
+            why = f"{table} is not used, because {unused[table]}. Otherwise, remove"
+        elif not name or label in used_columns:
             continue
         elif label in screening.left_out:
-            why = f"{label} is left out, because {screening.left_out[label]}. Otherwise, leave"
+            why = f"{label} is left out, because {screening.left_out[label]}. Otherwise, remove"
         else:
             why = (
                 "Keys and event times are not features, and ids, times, constants and free text "
-                "are not aggregated. Leave"
+                "are not aggregated. Remove"
             )
-        raise BadInput(f"--keep {label} would have no effect", f"{why} out this option.")
+        raise BadInput(f"--keep {label} would have no effect", f"{why} this option.")
 
 
 def _columns(views: Sequence[History | Facts]) -> Iterator[ColumnName]:

@@ -1,4 +1,4 @@
-"""Recognizes a value of an entity that was taken from the outcome of its last or first row.
+"""Detects entity attributes that were copied from the outcome of the first or last row.
 
 A value that was fixed in advance says about as much about one of an entity's rows as about the
 others. A current status says much more about the last.
@@ -17,7 +17,7 @@ _FEWEST_ROWS, _MOST_ROWS = 30, 50_000
 
 
 class EndRows:
-    """The labeled rows of the entities that have several, in the order of time or of the file.
+    """The labeled rows of entities with several rows, in time or file order.
 
     The columns that its methods take have a value for each row of the table.
     """
@@ -28,7 +28,7 @@ class EndRows:
         rows = np.flatnonzero((codes >= 0) & ~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
         rows = rows[np.bincount(codes[rows])[codes[rows]] > 1]
         rows = rows[np.lexsort((times[rows], codes[rows]))][:_MOST_ROWS]
-        if outcome.answer == "value":  # ranks, so that a few large values decide nothing
+        if outcome.answer == "value":  # ranks, so that a few large values do not dominate
             outcomes = np.searchsorted(np.sort(outcomes[rows, 0]), outcomes).astype(np.float64)
         is_last, is_first = (
             np.diff(codes[rows], append=-1) != 0,
@@ -41,7 +41,7 @@ class EndRows:
         self._outcomes, self._outcome, self._key = outcomes, outcome, " and ".join(key)
 
     def reason(self, column: Column) -> str:
-        """Why a column is a copy of one row's outcome; "" if it is none."""
+        """Returns the reason why a column seems to copy one row's outcome, or ""."""
         for name, (ends, others) in self._ends.items():
             if self._evidence(ends) < _FEWEST_ROWS:
                 continue
@@ -52,7 +52,7 @@ class EndRows:
         return ""
 
     def warning(self, column: Column) -> str:
-        """A warning for a column that says much more about the last rows than about the others."""
+        """Warns if a column predicts each entity's last row far better than earlier rows."""
         last, earlier = self._ends["last"]
         rows = min(self._evidence(last), self._evidence(earlier))
         if rows < _FEWEST_ROWS:
@@ -70,6 +70,6 @@ class EndRows:
         return explained(numbers(column)[rows], self._outcomes[rows])
 
     def _evidence(self, rows: Ints) -> int:
-        """The number of rows, or fewer if nearly all have the same outcome."""
+        """Returns the effective sample size, which is lower for imbalanced outcomes."""
         counts = np.unique(numbers(self._outcome.column)[rows], return_counts=True)[1]
         return min(len(rows), 4 * (len(rows) - int(counts.max(initial=0))))

@@ -1,4 +1,4 @@
-"""Finds out what the times of a table mean: when a row happened, or in which period it held."""
+"""Identifies a table's event time and validity period columns."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY
 
 _NEAR = 60 * DAY
-"""Times of one event are this close; others, such as a signup date, describe the entity."""
+"""The maximum spread of one event's times. Older times, like signup, describe the entity."""
 _NEARLY_ALL = 0.98
 _SAMPLE = 20_000
 _BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
@@ -36,10 +36,10 @@ _VALIDITY = re.compile(r"valid(?!at)|effective")
 
 
 def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
-    """The column that says when a row happened; "" if there is none.
+    """Returns the name of a table's event time column, or "" if there is none.
 
-    It is the first of the times that are close to the last, and is filled in for the share
-    ``known`` of the rows. Times that are named like an end or an update come last.
+    Picks the earliest time column within 60 days of the latest, comparing medians. ``known`` is the
+    minimum fraction of non-null rows. Columns named like an end or update time are a last resort.
     """
     times = [
         column
@@ -52,17 +52,17 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
     times = [column for column in times if not _END.search(column.name)] or times
     times = [column for column in times if column.known >= _NEARLY_ALL * table.rows] or times
     times = [c for c in times if not any(is_period_of(c, other) for other in times)]
-    middle = {column.name: float(np.median(column.times)) for column in times}
-    recent = [name for name in middle if max(middle.values()) - middle[name] < _NEAR]
-    return min(recent, key=lambda name: middle[name], default="")
+    medians = {column.name: float(np.median(column.times)) for column in times}
+    recent = [name for name in medians if max(medians.values()) - medians[name] < _NEAR]
+    return min(recent, key=lambda name: medians[name], default="")
 
 
 def is_period_of(column: Column, time: Column) -> bool:
-    """Whether a column only has the hour, day, week, month or year of a finer time."""
+    """Checks whether ``column`` is ``time`` rounded to an hour, day, week, month or year."""
     if not 1 < column.distinct < time.distinct:
         return False
-    some = slice(None, None, max(1, len(time.values) // _SAMPLE))
-    periods, times = numbers(column)[some], numbers(time)[some]
+    sample = slice(None, None, max(1, len(time.values) // _SAMPLE))
+    periods, times = numbers(column)[sample], numbers(time)[sample]
     rows = np.flatnonzero(~np.isnan(times - periods))
     if not len(rows):
         return False
@@ -76,38 +76,38 @@ def is_period_of(column: Column, time: Column) -> bool:
 
 
 def is_update_time(name: str) -> bool:
-    """Whether a name says when a row was last written, and not when something happened."""
+    """Checks whether a name suggests a last-modified time rather than an event time."""
     return bool(_UPDATE.search(name))
 
 
 def is_latest(name: str) -> bool:
-    """Whether a name says that each new event overwrites the value, as ``last_order_at`` does."""
+    """Checks whether a name suggests a value that events overwrite, like ``last_order_at``."""
     return bool(_LATEST.search(name))
 
 
 def is_creation_time(name: str) -> bool:
-    """Whether a name says when an entity came into being, as ``signed_up_at`` does."""
+    """Checks whether a name suggests a creation time, such as ``signed_up_at``."""
     return bool(_CREATION.search(name))
 
 
 def is_validity_time(name: str) -> bool:
-    """Whether a name says from when a row holds, as ``effective_from`` does."""
+    """Checks whether a name suggests a validity period, such as ``effective_from``."""
     return bool(_VALIDITY.search(name))
 
 
 def is_end_of_validity(name: str) -> bool:
-    """Whether a name says until when a row holds, as ``valid_to`` does."""
+    """Checks whether a name suggests the end of validity, such as ``valid_to``."""
     return bool(_VALIDITY.search(name) and _END.search(name))
 
 
 def often_later(name: str, time: str) -> str:
-    """The reason for leaving out such a time. For a birth, the century is probably wrong."""
+    """Returns the reason for omitting a time column that often follows the event time."""
     hint = ". If its years have two digits, write all four" if _BIRTH.search(name) else ""
     return f"it is often later than {time}{hint}"
 
 
 def later_share(column: Column, time: Column, *, or_equal: bool = False) -> float:
-    """The share of the rows with both times in which ``column`` is after ``time``."""
+    """Returns the fraction of rows where ``column`` is after ``time``, ignoring nulls."""
     delay = numbers(column) - numbers(time)
     delay = delay[~np.isnan(delay)]
     return float((delay >= 0 if or_equal else delay > 0).mean()) if len(delay) else 0.0
@@ -115,7 +115,7 @@ def later_share(column: Column, time: Column, *, or_equal: bool = False) -> floa
 
 @dataclass(frozen=True, slots=True)
 class Validity:
-    """The columns that say from when and until when a row held.
+    """The start and end columns of a row's validity period.
 
     ``revealing`` are the columns that tell when or whether the period ended, including ``end``.
     """
@@ -126,7 +126,7 @@ class Validity:
 
 
 def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
-    """The validity period of a table whose rows are successive versions for each key."""
+    """Finds the validity period of a table that stores successive versions per key."""
     times = [column for column in table.columns.values() if column.dtype == "time"]
     codes = key_codes(table, keys)
     for start, end in itertools.permutations(times, 2):
@@ -151,7 +151,7 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
 
 
 def _revealing(table: Table, start: Column, end: Column) -> list[str]:
-    """Columns such as ``is_current``, ``end_reason`` and ``days_valid``."""
+    """Returns the columns that reveal a period's end, such as ``is_current``."""
     ends = numbers(end)
     is_open = np.isnan(ends) | (ends > start.times.max() + 20 * 365 * DAY)
     lengths = np.where(is_open, np.nan, ends - numbers(start))
@@ -169,7 +169,7 @@ def _revealing(table: Table, start: Column, end: Column) -> list[str]:
 
 
 def companions(table: Table, time: Column) -> list[str]:
-    """The columns that tell whether a time is filled in, as ``is_dead`` does for ``died_at``."""
+    """Returns the columns that reveal whether a time is set, like is_dead for died_at."""
     is_missing = np.isnan(numbers(time)).astype(np.float64)
     if not is_missing.any():
         return []
@@ -184,7 +184,7 @@ def companions(table: Table, time: Column) -> list[str]:
 
 
 def latest_flags(table: Table, keys: Sequence[str], time: str) -> list[str]:
-    """The columns such as ``is_current`` that mark the newest row of each key."""
+    """Returns the columns, such as ``is_current``, that flag each key's newest row."""
     flags = [c for c in table.columns.values() if c.distinct == 2 and c.name not in keys]
     if not flags:
         return []

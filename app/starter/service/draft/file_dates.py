@@ -1,4 +1,4 @@
-"""Checks that the order of day and month that fits a table also fits each of its files."""
+"""Checks that all of a table's files use the same day and month order."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Times = np.ndarray[tuple[int], np.dtype[np.int64]]
 
 @dataclass(frozen=True, slots=True)
 class _FileDates:
-    """A column's distinct dates in one file, in each order that fits that file alone."""
+    """A column's distinct dates in one file, parsed in every valid date order."""
 
     path: Path
     column: str
@@ -35,7 +35,7 @@ class _FileDates:
 def date_order_notes(
     columns: Sequence[tuple[RawColumn, Column]], order: str, *, is_named: bool
 ) -> Iterator[str]:
-    """Notes on files whose dates may not be in ``order``.
+    """Warns about files that may use a date order other than ``order``.
 
     Raises BadInput if another order fits a file better, unless the order ``is_named`` by the user.
     """
@@ -74,7 +74,10 @@ def _by_file(raw: RawColumn, column: Column) -> Iterator[_FileDates]:
 
 
 def _doubt(dates: _FileDates, order: str, usual_span: int | None) -> str:
-    """Why another order fits better; "" if none does. Other files cover up to ``usual_span``."""
+    """Returns the reason why another date order fits better, or "".
+
+    ``usual_span`` is the longest period that another file covers.
+    """
     others = {name: times for name, times in dates.by_order.items() if name != order}
     if order not in dates.by_order:
         return f"seems to be {next(iter(others))}, but other files are {order}"
@@ -102,7 +105,7 @@ def _period(times: Times) -> str:
 
 
 def _fits_name(dates: _FileDates, order: str) -> bool:
-    """Whether most dates are in the month that the file's name has."""
+    """Checks whether most dates fall in the month given in the file name."""
     month = _month_in(dates.path.name) or _month_in("/".join(dates.path.parts[-3:]))
     if month is None or order not in dates.by_order:
         return False

@@ -1,4 +1,4 @@
-"""Finds files that differ from the others of their table in encoding, unit or time zone."""
+"""Detects inconsistent encodings, units and time zones among a table's files."""
 
 from __future__ import annotations
 
@@ -17,39 +17,39 @@ _OFFSET = r"\d:\d\d(?:[.,]\d+)? ?(?:Z|UTC|GMT|[-+]\d\d(?::?\d\d)?)\s*$"
 
 
 def require_one_encoding(columns: Sequence[RawColumn], encoding: str | None) -> None:
-    """Raises BadInput if the encoding that some files need garbles another, which is UTF-8."""
+    """Raises BadInput if ``encoding`` would garble a file that is really UTF-8."""
     for raw in columns if encoding else ():
         for part in raw.parts if len(raw.files) > 1 else ():
             texts = part.texts.filter(pc.invert(pc.string_is_ascii(part.texts))).unique()[:100]
             with suppress(UnicodeError):
-                meant = [text.encode(encoding).decode() for text in texts.to_pylist()]
-                if meant and meant[0] != texts[0].as_py():
+                utf8_texts = [text.encode(encoding).decode() for text in texts.to_pylist()]
+                if utf8_texts and utf8_texts[0] != texts[0].as_py():
                     raise BadInput(
-                        f"{part.file} seems to be UTF-8: as {encoding}, {meant[0]!r} becomes "
+                        f"{part.file} seems to be UTF-8: as {encoding}, {utf8_texts[0]!r} becomes "
                         f"{texts[0].as_py()!r}",
-                        "Save all files as UTF-8, and leave out --encoding.",
+                        "Save all files as UTF-8, and remove --encoding.",
                     )
 
 
 def require_one_decimal_sign(raw: RawColumn) -> None:
     """Raises BadInput if one file writes a column like 77,32 and another like 77.32."""
     examples: dict[str, str] = {}
-    for part, sign in itertools.product(raw.parts if raw.files[1:] else (), ",."):
+    for part, separator in itertools.product(raw.parts if raw.files[1:] else (), ",."):
         texts = part.texts.drop_null()[:_SAMPLE]
         fractions = texts.filter(
-            pc.match_substring_regex(texts, rf"^-?\d+[{sign}](\d\d?|\d{{4,}})$")
+            pc.match_substring_regex(texts, rf"^-?\d+[{separator}](\d\d?|\d{{4,}})$")
         )
         if len(fractions) > max(2, len(texts) / 2):
-            examples.setdefault(sign, f"{fractions[0].as_py()!r} in {part.file}")
+            examples.setdefault(separator, f"{fractions[0].as_py()!r} in {part.file}")
     if len(examples) == 2:
         raise BadInput(
             f"{raw.name} has {examples[',']}, but {examples['.']}",
-            "Save all files of the table with the same decimal sign.",
+            "Save all files of the table with the same decimal separator.",
         )
 
 
 def spelling_notes(raw: RawColumn, finding: Finding, zone: str) -> Iterator[str]:
-    """A note if only some files write a column's unit, or the time zone of its times."""
+    """Warns if only some files include a column's unit or time zone."""
     if len(raw.files) < 2 or not (finding.unit or finding.dtype == "time"):
         return
     is_marked: dict[str, bool] = {}
@@ -64,7 +64,9 @@ def spelling_notes(raw: RawColumn, finding: Finding, zone: str) -> Iterator[str]
     if len(example) == 2:
         mark = finding.unit or "a time zone"
         effect = (
-            "All are taken to have that unit" if finding.unit else f"There it is read as {zone}"
+            "All values are assumed to use that unit"
+            if finding.unit
+            else f"There it is read as {zone}"
         )
         yield (
             f"Check: {raw.name} has {mark} in {example[True]}, but not in {example[False]}. "

@@ -1,4 +1,4 @@
-"""Tells the user when the names of a table's files have a value that its columns lack."""
+"""Warns when a table's file names carry information that its columns lack."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _PERIOD = re.compile(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|(?<![a-z])(q|w|kw|wee
 
 
 def file_name_notes(table: Table) -> Iterator[str]:
-    """A note if the files differ in a period, a region or the like that is in no column."""
+    """Warns if file names contain a period, region or similar that no column has."""
     names = _names(table.files)
     if len(set(names)) < 2 or all(map(_PIECE.search, names)):
         return
@@ -45,13 +45,13 @@ def file_name_notes(table: Table) -> Iterator[str]:
         )
     else:
         yield (
-            f"The model does not use {example}. If they say something, such as a region, put "
+            f"The model does not use {example}. If they contain data, such as a region, put "
             f"each file into a folder named like {table.name}/region=north."
         )
 
 
 def _names(files: Sequence[Path]) -> list[str]:
-    """The paths below the common folder, without endings and folders that are read as columns."""
+    """Returns relative paths without file extensions or partition folders."""
     paths = [Path(os.path.abspath(path)) for path in files]
     partitions = {path.parent for path in paths if is_partition(path.parent)}
     if len(paths) < 2 or len(partitions) == len(paths):

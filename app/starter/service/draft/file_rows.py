@@ -1,4 +1,4 @@
-"""Compares the rows that a table has from different files."""
+"""Compares a table's rows across its files."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ALIKE = 0.5
 
 
 class FileRows:
-    """The rows of a table as it was read, with the number of each one's file in ``files``.
+    """A table's rows as read, with each row's file index in ``files``.
 
     ``compared`` are the columns that all files have.
     """
@@ -61,7 +61,7 @@ class FileRows:
         return combined(*(self._codes[name] for name in names))
 
     def successors(self, names: Sequence[str]) -> Ints:
-        """For each row, the row with the same values in the next file that has one, or -1.
+        """Returns the index of each row's next match in a later file, or -1.
 
         A file's equal rows are paired one by one: two equal lines of an order remain two.
         """
@@ -74,11 +74,11 @@ class FileRows:
         return successors
 
     def repeated(self, names: Sequence[str]) -> Mask:
-        """Which rows a later file has again, as far as these columns tell."""
+        """Returns a mask of the rows whose values in ``names`` recur in a later file."""
         return self.successors(names) >= 0
 
     def is_unique_in_files(self, name: str) -> bool:
-        """Whether each row of a file has a value of its own, apart from a few duplicate rows."""
+        """Checks whether a column is unique per file, ignoring duplicate rows."""
         is_full = not self.table.columns[name].values.null_count
         count = count_groups(self._in_file([name]))
         if not is_full or count < 0.9 * len(self.files):
@@ -86,7 +86,7 @@ class FileRows:
         return count == len(self.files) or count == count_groups(self._in_file(self.compared))
 
     def counts_rows(self, name: str) -> bool:
-        """Whether a column numbers the rows of each file anew."""
+        """Checks whether a column is a row counter that restarts in each file."""
         column = self.table.columns[name]
         if column.dtype != "int" or column.values.null_count or column.is_unique:
             return False
@@ -94,7 +94,7 @@ class FileRows:
         return bool((steps == 1).all())
 
     def subset(self, rows: Ints) -> Table:
-        """The table with only these rows, which must be in order."""
+        """Returns the table restricted to ``rows``, which must be sorted."""
         return replace(
             self.table,
             columns={name: take(column, rows) for name, column in self.table.columns.items()},
@@ -102,7 +102,7 @@ class FileRows:
         )
 
     def is_file_constant(self, name: str) -> bool:
-        """Whether a column only tells files apart, as the month of a monthly export does."""
+        """Checks whether a column varies only between files, like an export month."""
         is_constant = count_groups(self._in_file([name])) == np.count_nonzero(self.table.file_rows)
         return bool(is_constant) and self.table.columns[name].distinct > 1
 
@@ -111,7 +111,7 @@ class FileRows:
         return count_pairs(self.codes(names)) / max(1, count_pairs(self.codes([])))
 
     def agree(self, name: str) -> bool:
-        """Whether rows of different files with the same id are alike in some other column."""
+        """Checks whether rows with the same id in different files match in another column."""
         successors = self.successors([name])
         rows = np.flatnonzero(successors >= 0)
         for other in (each for each in self.compared if each != name and len(rows)):
@@ -135,5 +135,5 @@ class FileRows:
 
 
 def beyond_chance(share: float, chance: float) -> float:
-    """0 if a share of equal values is what chance gives, and 1 if all are equal."""
+    """Returns chance-corrected agreement: 0 at chance level and 1 if all values match."""
     return (share - chance) / (1 - chance) if chance < 1 else 0.0

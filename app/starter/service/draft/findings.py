@@ -16,13 +16,13 @@ from tondo.features.reading.numbers import MISSING, PLACEHOLDERS
 from tondo.features.values.dtypes import DType
 
 MOSTLY = 0.8
-"""The share of values that must look like numbers or dates for the others to be suspicious."""
+"""The fraction of values that must be numbers or dates for the rest to be suspicious."""
 RARE = 0.02
-"""The share of rows up to which unusual values count as mistakes."""
+"""The maximum fraction of rows in which unusual values are treated as mistakes."""
 NO_VALUES = "it has no values"
 _MOST_MISTAKES = 8
 _FEWEST_ROWS = 10
-"""The rows from which one value that differs can be called a mistake."""
+"""The minimum number of rows needed to treat an unusual value as a mistake."""
 _NO_VALUE = pa.array(
     sorted(
         PLACEHOLDERS
@@ -35,7 +35,7 @@ _NO_VALUE = pa.array(
 
 @dataclass(slots=True)
 class Finding:
-    """How to read a column: its type, and the options for its source.
+    """A column's inferred type and the source options needed to read it.
 
     ``notes`` tell the user what was decided. If ``dtype`` is None, ``why`` has the reason.
     ``error`` is set for times that cannot be read, and is raised if they are needed.
@@ -50,7 +50,7 @@ class Finding:
     error: BadInput | None = None
 
     def read_as_empty(self, raw: RawColumn, texts: Iterable[str], why: str) -> None:
-        """Makes some texts null, and notes that. ``why`` completes "which is …"."""
+        """Maps strings to null and adds a note. ``why`` completes "which is …"."""
         texts = list(texts)
         if not texts:
             return
@@ -65,16 +65,16 @@ class Finding:
 
 
 def listed(texts: list[str]) -> str:
-    """The first few texts, for a message."""
+    """Formats up to three strings for a message, followed by a count of the rest."""
     more = f" and {len(texts) - 3:,} more" if len(texts) > 3 else ""
     return ", ".join(map(repr, texts[:3])) + more
 
 
 @dataclass(frozen=True, slots=True)
 class Values:
-    """The distinct texts of a column and how often each occurs, apart from its ``placeholders``.
+    """A column's distinct strings and their counts, excluding ``placeholders``.
 
-    Placeholders that every reader knows, such as NA, are in neither.
+    Standard null markers such as NA appear in neither ``texts`` nor ``placeholders``.
     """
 
     texts: pa.Array
@@ -88,8 +88,12 @@ class Values:
         trimmed = pc.utf8_trim_whitespace(distinct)
         is_missing = pc.is_in(pc.utf8_lower(trimmed), _NO_VALUE)
         is_new = pc.and_(is_missing, pc.invert(pc.is_in(trimmed, MISSING)))
-        kept = pc.invert(is_missing)
-        return cls(distinct.filter(kept), counts.filter(kept), distinct.filter(is_new).to_pylist())
+        is_present = pc.invert(is_missing)
+        return cls(
+            distinct.filter(is_present),
+            counts.filter(is_present),
+            distinct.filter(is_new).to_pylist(),
+        )
 
     @property
     def rows(self) -> int:
@@ -97,26 +101,26 @@ class Values:
         return int(pc.sum(self.counts).as_py() or 0)
 
     def rows_with(self, texts: Iterable[str]) -> int:
-        """The number of rows with any of some texts."""
+        """Counts the rows whose value is in ``texts``."""
         chosen = pc.is_in(self.texts, pa.array(list(texts), pa.string()))
         return int(pc.sum(self.counts.filter(chosen)).as_py() or 0)
 
     def share(self, pattern: str) -> float:
-        """The share of rows that match a regular expression."""
+        """Returns the fraction of rows that match a regular expression."""
         rows = pc.sum(self.counts.filter(pc.match_substring_regex(self.texts, pattern))).as_py()
         return (rows or 0) / max(1, self.rows)
 
     def without(self, texts: Iterable[str]) -> pa.Array:
-        """The distinct texts except some."""
+        """Returns the distinct strings that are not in ``texts``."""
         return self.texts.filter(
             pc.invert(pc.is_in(self.texts, pa.array(list(texts), pa.string())))
         )
 
     def mistakes(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
-        """The first texts that ``parse`` refuses, and whether they are only a few mistakes."""
+        """Returns the first strings that ``parse`` rejects, and whether they are rare."""
         errors: dict[str, BadColumn] = {}
-        most = max(2, RARE * self.rows) if self.rows >= _FEWEST_ROWS else 0
-        while len(errors) <= _MOST_MISTAKES and self.rows_with(errors) <= most:
+        max_bad_rows = max(2, RARE * self.rows) if self.rows >= _FEWEST_ROWS else 0
+        while len(errors) <= _MOST_MISTAKES and self.rows_with(errors) <= max_bad_rows:
             texts = self.without(errors)
             try:
                 parse(texts)

@@ -1,4 +1,4 @@
-"""States the horizon of a forecast in words, and questions one that does not fit the data."""
+"""Describes a forecast's horizon, and warns if it does not fit the data."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 def forecast_notes(
     table: Table, series: Sequence[str], time: str, ahead: int, lag: int
 ) -> Iterator[str]:
-    """The horizon ``ahead`` and what its ``lag`` hides (µs); warns if it is very short or long."""
+    """Describes the horizon and lag (µs), and warns if the horizon is extreme."""
     horizon = duration_text(ahead)
     yield f"The model forecasts {horizon} ahead."
     lengths, times = step_lengths(table, series, time), numbers(table.columns[time])
@@ -48,14 +48,14 @@ def forecast_notes(
     elif ahead > span / 2 and table.is_complete:
         yield (
             f"Check: --ahead is {horizon}, but {table.name} covers only {duration_text(span)}, so "
-            "most rows have no history to learn from. Add earlier rows, or shorten --ahead."
+            "most rows have no history to train on. Add earlier rows, or shorten --ahead."
         )
 
 
 def _newest_row_notes(
     table: Table, series: Sequence[str], time: str, lag: int, half_step: int
 ) -> Iterator[str]:
-    """Says how many rows back the newest one that features see is, as counted in the data."""
+    """Reports how many rows back the newest row visible to features is."""
     keys, times = [table.columns[name] for name in series], table.columns[time]
     past = Past(keys, numbers(times), keys, times)
     edge = -lag - (MARGIN if lag % DAY == 0 and moves_with_clocks(table, time) else 0)
@@ -83,11 +83,11 @@ def lagged_table_notes(
     main: Table, views: Sequence[History | Facts], screening: Screening, guidance: Guidance
 ) -> Iterator[str]:
     """Says that a forecast does not see the planned rows of linked tables, such as promotions."""
-    kept = {table for table, _ in guidance.keep}
+    kept_tables = {table for table, _ in guidance.keep}
     for view in (each for each in views if each.time and each.table.name != main.name):
         name = screening.origin(view.table.name, view.keys[0])[0]
-        start = "Check: despite --keep, the" if name in kept else "The"
+        prefix = "Check: despite --keep, the" if name in kept_tables else "The"
         yield (
-            f"{start} forecast only sees the rows of {name} that are more than --ahead old. To use "
-            f"planned values, add them to the file of {main.name}, and name them with --keep."
+            f"{prefix} forecast only sees the rows of {name} that are more than --ahead old. To "
+            f"use planned values, add them to the file of {main.name}, and pass them to --keep."
         )

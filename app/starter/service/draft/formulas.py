@@ -18,47 +18,49 @@ _FEWEST_ROWS, _FEWEST_IN_CLASS = 40, 30
 _ROWS_PER_TERM = 4
 _SHORTLIST = 10
 _FITTING = 0.9
-"""The share of rows that a formula must fit; the others may be typos or special cases."""
+"""The fraction of rows that a formula must fit; the others may be typos or special cases."""
 _ROUNDING = 0.015
-"""The error of a formula, as a share of the outcome's spread, that rounding may explain."""
+"""The error attributable to rounding, as a fraction of the outcome's spread."""
 _EXCEPTIONS = 0.01
-"""The share of a class that may break a rule."""
+"""The fraction of a class that may break a rule."""
 _FEWEST_CURVE_ROWS, _MOST_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
 _MOST_CLASSES, _MOST_CONDITIONS, _MOST_LOOKUPS = 6, 3, 25
 
 
 def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
-    """The columns of which a number is a sum, difference, product or ratio; none if it is not."""
+    """Returns the columns, if any, whose sum, difference, product or ratio is the outcome."""
     if len(outcome) < _FEWEST_ROWS or not quantities:
         return []
     plain = _plain(quantities)
-    likely = [name for (name,) in _shortlist(plain, outcome)]
-    products: Terms = {(a, b): plain[a,] * plain[b,] for a, b in itertools.combinations(likely, 2)}
+    candidates = [name for (name,) in _shortlist(plain, outcome)]
+    products: Terms = {
+        (a, b): plain[a,] * plain[b,] for a, b in itertools.combinations(candidates, 2)
+    }
     trials: list[tuple[Terms, Floats]] = [
         (plain, outcome),
-        ({**{(n,): plain[n,] for n in likely}, **products}, outcome),
+        ({**{(n,): plain[n,] for n in candidates}, **products}, outcome),
     ]
     is_positive = outcome > 0
     if is_positive.sum() >= _FEWEST_ROWS:
-        some = {name: values[is_positive] for name, values in quantities.items()}
+        positive = {name: values[is_positive] for name, values in quantities.items()}
         # The plain terms stand in for factors such as (1 - discount).
-        trials.append(({**_logs(some), **_plain(some)}, np.log(outcome[is_positive])))
+        trials.append(({**_logs(positive), **_plain(positive)}, np.log(outcome[is_positive])))
     is_complete = ~np.isnan(
-        np.column_stack([quantities[name] for name in likely] or [outcome])
+        np.column_stack([quantities[name] for name in candidates] or [outcome])
     ).any(1)
     for terms, target in trials:
         if names := _smallest(terms, target, _fits):
             return names
     if _FEWEST_ROWS <= is_complete.sum() < _FITTING * len(outcome):
-        complete = {name: quantities[name][is_complete] for name in likely}
+        complete = {name: quantities[name][is_complete] for name in candidates}
         return formula_columns(complete, outcome[is_complete])
     return []
 
 
 def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
-    """Up to four columns of which a number is nearly a smooth function; none if it is not.
+    """Returns up to four columns that determine the outcome through a smooth function.
 
-    Trees cannot find such a function if it hangs on a ratio, as an interest rate follows from the
+    Trees cannot find such a function if it depends on a ratio, as an interest rate follows from the
     installment, the amount and the term. A polynomial of the logarithms can.
     """
     if len(outcome) < _FEWEST_CURVE_ROWS:
@@ -84,13 +86,13 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
 
 
 def _curve_misfit(terms: Sequence[Floats], target: Floats) -> float:
-    """The share of the variance that a cubic polynomial misses in rows that it has not seen."""
+    """Returns the fraction of held-out variance that a cubic fit leaves unexplained."""
     factors = _design(terms).T
     products = itertools.combinations_with_replacement(factors, 3)
     design = np.column_stack([a * b * c for a, b, c in products])
     is_tested = np.arange(len(target)) % 3 == 0
-    some = design[~is_tested]
-    errors = (target - design @ (_inverse(some.T @ some) @ (some.T @ target[~is_tested]))) ** 2
+    train = design[~is_tested]
+    errors = (target - design @ (_inverse(train.T @ train) @ (train.T @ target[~is_tested]))) ** 2
     # A polynomial is far off in the few rows with extreme values.
     rows = is_tested & (errors <= np.quantile(errors[is_tested], 0.98))
     variance = target[rows].var()
@@ -98,7 +100,7 @@ def _curve_misfit(terms: Sequence[Floats], target: Floats) -> float:
 
 
 def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> list[str]:
-    """The columns whose comparison decides a class, as in ``actual > promised``.
+    """Returns the columns whose comparison determines a class, like ``actual > promised``.
 
     ``classes`` has a column of 0 and 1 for each class, or a single one for two classes.
     """
@@ -107,9 +109,9 @@ def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> l
         return []
     for terms in (_plain(quantities), _logs(quantities)):
         # Of ordered classes, a threshold cuts off the lowest and the highest.
-        found = [set(_smallest(terms, each, _separates, _SHORTLIST)) for each in usable]
-        for names in found:
-            if names and found.count(names) >= min(2, classes.shape[1]):
+        column_sets = [set(_smallest(terms, each, _separates, _SHORTLIST)) for each in usable]
+        for names in column_sets:
+            if names and column_sets.count(names) >= min(2, classes.shape[1]):
                 return [name for name in quantities if name in names]
     if classes.shape[1] == 1:
         is_true = usable[0] > 0
@@ -120,7 +122,7 @@ def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> l
 
 
 def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
-    """Two columns with few values, each combination of which always has the same outcome."""
+    """Returns two categorical columns that jointly determine the outcome, if any."""
     codes = {
         name: np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
         for name, values in categories.items()
@@ -136,7 +138,7 @@ def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
 
 
 def _plain(quantities: Columns) -> dict[tuple[str, ...], Floats]:
-    """The columns as terms. In a sum, an empty cell counts as zero."""
+    """Converts columns to linear terms, treating missing values as zero."""
     return {(name,): np.nan_to_num(values) for name, values in quantities.items()}
 
 
@@ -150,7 +152,7 @@ def _logs(quantities: Columns) -> dict[tuple[str, ...], Floats]:
 
 
 def _design(terms: Sequence[Floats]) -> Floats:
-    """The standardised terms and a constant, as the columns of a matrix."""
+    """The standardized terms and a constant, as the columns of a matrix."""
     matrix = np.column_stack(terms)
     matrix = matrix / np.maximum(np.abs(matrix).max(axis=0), 1e-300)  # so squares stay finite
     matrix = (matrix - matrix.mean(axis=0)) / np.maximum(matrix.std(axis=0), 1e-12)
@@ -161,8 +163,8 @@ def _inverse(gram: Floats) -> Floats:
     return np.asarray(np.linalg.inv(gram + 1e-6 * np.eye(len(gram))))  # columns may be collinear
 
 
-def _shortlist(terms: Terms, target: Floats, most: int = _SHORTLIST) -> list[tuple[str, ...]]:
-    """The terms that matter most in a linear fit of all of them, the most important first.
+def _shortlist(terms: Terms, target: Floats, limit: int = _SHORTLIST) -> list[tuple[str, ...]]:
+    """Returns the most important terms in a joint linear fit, in descending order.
 
     Looking at one term at a time would miss a small difference of two large numbers.
     """
@@ -174,14 +176,14 @@ def _shortlist(terms: Terms, target: Floats, most: int = _SHORTLIST) -> list[tup
         return []
     design = _design([terms[name] for name in names])
     weights = np.abs(_inverse(design.T @ design) @ design.T @ target)[:-1]
-    return [names[index] for index in np.argsort(-weights, kind="stable")[:most]]
+    return [names[index] for index in np.argsort(-weights, kind="stable")[:limit]]
 
 
 def _smallest(
-    terms: Terms, target: Floats, holds: Callable[[Floats, Floats], bool], most: int = 60
+    terms: Terms, target: Floats, holds: Callable[[Floats, Floats], bool], limit: int = 60
 ) -> list[str]:
-    """The columns of a set of terms for which a test holds, and of which none can be spared."""
-    chosen = _shortlist(terms, target, most)
+    """Returns the columns in a minimal set of terms that satisfies ``holds``."""
+    chosen = _shortlist(terms, target, limit)
     if not chosen or not holds(_design([terms[name] for name in chosen]), target):
         return []
     for name in reversed(list(chosen)):
@@ -195,8 +197,10 @@ def _fits(design: Floats, target: Floats) -> bool:
     """Whether the target is a weighted sum of the terms in most rows, apart from rounding."""
     rows = np.ones(len(target), dtype=bool)
     for _ in range(4):
-        some = design[rows]
-        errors = np.abs(target - design @ (_inverse(some.T @ some) @ (some.T @ target[rows])))
+        inliers = design[rows]
+        errors = np.abs(
+            target - design @ (_inverse(inliers.T @ inliers) @ (inliers.T @ target[rows]))
+        )
         rows = errors <= np.quantile(errors, _FITTING)
     # The typical distance between values: unlike the variance, a few large ones do not inflate it.
     spread = (

@@ -21,7 +21,7 @@ _NEARLY_ALL = 0.98
 def joined_with(
     column: ColumnName, followed: Sequence[tuple[ColumnName, ColumnName]]
 ) -> set[ColumnName]:
-    """The column, and those that have its value in a joined row."""
+    """Returns ``column`` and all columns that the joins make equal to it."""
     joined = {column}
     while more := {end for pair in followed if joined & set(pair) for end in pair} - joined:
         joined |= more
@@ -34,7 +34,7 @@ def unfollowed_links(
     followed: Sequence[tuple[ColumnName, ColumnName]],
     is_redundant: Callable[[Link], bool],
 ) -> list[Link]:
-    """The links to a table's key that no join implies, each pointing to that key."""
+    """Returns the foreign keys that the existing joins do not imply."""
 
     def is_key(column: ColumnName) -> bool:
         return is_unique(tables[column[0]], links.whole_key(*column))
@@ -58,7 +58,7 @@ def unfollowed_links(
 
 
 def repeats_key(table: Table, column: str, near: Table, join: Join, links: Links) -> bool:
-    """Whether a key only repeats that of the row in ``near``, as an order line's customer does."""
+    """Checks whether a key duplicates one in ``near``, like an order line's customer."""
     rows = matching_rows(columns_of(table, join.other_columns), columns_of(near, join.columns))
     for owner, name in links.same_keys((table.name, column)):
         if owner == near.name and (rows >= 0).any():

@@ -15,16 +15,16 @@ from tondo.training.package.arrays import Floats
 
 
 def is_plausible(times: Ints | Floats) -> Mask:
-    """Which event times (µs) may decide periods and windows: not those like 9999-12-31.
+    """Returns a mask of event times (µs) that excludes placeholders like 9999-12-31.
 
-    If all are more than a year ahead, they were shifted, and all count.
+    If all times are over a year in the future, they are assumed to be shifted and all are accepted.
     """
     is_near = times <= SystemClock().now() + 365 * DAY
     return is_near if is_near.any() else ~np.isnan(times)
 
 
 def future_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:
-    """A warning for each table with such rows. ``sources`` have their event time, or ""."""
+    """Warns about future event times. ``sources`` pairs tables with a time column or ""."""
     latest, notes = SystemClock().now() + FUTURE_TOLERANCE, []
     for table, name in sources:
         if not name or name not in table.columns:
@@ -37,7 +37,7 @@ def future_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:
         if count == len(times):
             notes.append(
                 f"Warning: {where} in all rows, so ingest will reject them all, and no model can "
-                "learn from them. If the dates were shifted, such as for privacy, move them into "
+                "train on them. If the dates were shifted, such as for privacy, move them into "
                 "the past by the same amount in all files, and run tondo init again."
             )
         else:

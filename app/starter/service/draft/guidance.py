@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 Ask = Callable[[str, Sequence[str]], str]
 """Asks the user to choose one of the answers; returns "" if there is no terminal."""
 ColumnName = tuple[str, str]
-"""The names of a table and of one of its columns."""
+"""A table name and a column name."""
 FILE = "<file>"
 """The scope of an id that starts again in each file."""
 LINK_BY_PLACE = (
@@ -23,7 +23,7 @@ LINK_BY_PLACE = (
 
 
 def no_answer(question: str, answers: Sequence[str]) -> str:
-    """The ``Ask`` for when there is nobody to ask."""
+    """Returns "" without prompting. This is the ``Ask`` for non-interactive use."""
     return ""
 
 
@@ -31,7 +31,7 @@ def no_answer(question: str, answers: Sequence[str]) -> str:
 class Guidance:
     """The options ``--key``, ``--link`` and ``--keep``, with the names that definitions use.
 
-    ``key`` has columns of the table to learn from. ``unlinked`` columns must not be linked. In
+    ``key`` has columns of the main table. ``unlinked`` columns must not be linked. In
     ``keep``, an empty column name stands for the rows of a table. ``answer`` is ``--answer``.
     ``within`` maps an id to the column in which it is unique, to ``FILE``, or to "" if it is the
     same everywhere. ``ids`` is ``--id``, and ``drops_duplicates`` is ``--duplicates`` by table.
@@ -48,7 +48,7 @@ class Guidance:
     drops_duplicates: Mapping[str, bool] = field(default_factory=dict)
 
     def decides(self, question: str) -> bool | None:
-        """The user's yes or no; None without an answer."""
+        """Asks a yes/no question. Returns None if there is no valid reply."""
         answer = self.ask(question, ("yes", "no")).casefold()
         return {"yes": True, "y": True, "no": False, "n": False}.get(answer)
 
@@ -66,7 +66,7 @@ def read_guidance(
     keep: Sequence[str],
     ask: Ask,
 ) -> Guidance:
-    """Resolves the options as they were typed. Raises BadInput for those that cannot work."""
+    """Resolves command-line options to columns. Raises BadInput for invalid options."""
     main = next(table for table in tables if table.name == predicted[0])
 
     def find(spelling: str, option: str, among: Sequence[Table]) -> ColumnName:
@@ -90,29 +90,30 @@ def read_guidance(
                 f"--link {text} does not name two columns",
                 "Write --link TABLE.COLUMN=TABLE.COLUMN, or TABLE.COLUMN=none for no link.",
             )
-        start = find(left, "--link", tables)
+        source = find(left, "--link", tables)
         if right.casefold() == "none":
-            unlinked.add(start)
+            unlinked.add(source)
             continue
-        others = [table for table in tables if table.name != start[0]]
-        if not others or right.casefold().startswith(f"{start[0]}."):
+        others = [table for table in tables if table.name != source[0]]
+        if not others or right.casefold().startswith(f"{source[0]}."):
             raise BadInput(
                 f"--link {text} does not connect two different tables",
                 "Add the other table with --data, and write --link TABLE.COLUMN=TABLE.COLUMN.",
             )
-        links.append((start, find(right, "--link", others)))
-    if both := unlinked & {end for ends in links for end in ends}:
+        links.append((source, find(right, "--link", others)))
+    if conflicts := unlinked & {end for ends in links for end in ends}:
         raise BadInput(
-            f"--link both sets and removes a link of {'.'.join(min(both))}",
-            "Leave out one of the two.",
+            f"--link both sets and removes a link of {'.'.join(min(conflicts))}",
+            "Remove one of the two options.",
         )
-    whole = {table.name for table in tables if table is not main} - set(main.columns)
+    table_names = {table.name for table in tables if table is not main} - set(main.columns)
     return Guidance(
         key=tuple(dict.fromkeys(key_column(name) for name in listed(key))),
         links=tuple(links),
         unlinked=frozenset(unlinked),
         keep=frozenset(
-            (name, "") if name in whole else find(name, "--keep", tables) for name in listed(keep)
+            (name, "") if name in table_names else find(name, "--keep", tables)
+            for name in listed(keep)
         ),
         ask=ask,
     )
@@ -126,33 +127,33 @@ def find_option_column(
     if (table.name, column.name) == predicted:
         raise BadInput(
             f"{option} names {column.name}, which is the column to predict",
-            f"Name another column with {option}.",
+            f"Pass a different column to {option}.",
         )
     if option == "--link" and column.dtype == "time":
         raise BadInput(
             f"{table.name}.{column.name} cannot be a key, because its type is time",
-            f"{LINK_BY_PLACE}name that with --link.",
+            f"{LINK_BY_PLACE}pass that column to --link.",
         )
     if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
         raise BadInput(
             f"{table.name}.{column.name} cannot be a key, because its type is {column.dtype}",
-            f"Name a column of integers or text with {option}.",
+            f"Pass an integer or string column to {option}.",
         )
     return table.name, column.name
 
 
 def listed(options: Sequence[str]) -> list[str]:
-    """The names in options that may each have several, separated by commas."""
+    """Splits comma-separated option values into a flat list of names."""
     return [name.strip() for text in options for name in text.split(",") if name.strip()]
 
 
 def _find_column(
     tables: Sequence[Table], main: str, spelling: str, option: str
 ) -> tuple[Table, Column]:
-    """A name that several tables have means the column of the table to learn from."""
-    if first := [table for table in tables if table.name == main]:
+    """Finds a column, preferring the main table if several tables have it."""
+    if main_tables := [table for table in tables if table.name == main]:
         try:
-            return find_column(first, spelling, option)
+            return find_column(main_tables, spelling, option)
         except BadInput:
             pass
     return find_column(tables, spelling, option)

@@ -48,7 +48,7 @@ _LAGS = (*range(1, 16), 18, 21, 24, 28, 32, 40, 48, 60, 75, 90, 120, 180, 270, 3
 
 @dataclass(frozen=True, slots=True)
 class Separation:
-    """How test outcomes are kept out of training: by a ``gap`` (µs), or ``by`` subject."""
+    """Keeps test outcomes out of training with a ``gap`` (µs) or a split ``by`` subject."""
 
     gap: int = 0
     by: tuple[str, ...] = ()
@@ -56,7 +56,7 @@ class Separation:
 
 
 def named_horizon(table: Table, time: str, label: str) -> int:
-    """The time (µs) that a name such as ``default_next_12m`` looks ahead; 0 for other names."""
+    """Returns the horizon (µs) implied by a label like ``default_next_12m``, or 0."""
     name = label.casefold()
     if _BACKWARD.search(name):
         return 0
@@ -78,7 +78,7 @@ def separate(
     *,
     is_forecast: bool,
 ) -> Separation:
-    """How to split a table with times. ``subjects`` are keys that repeat, the likeliest first."""
+    """Chooses how to split timed rows. ``subjects`` are repeating keys, most likely first."""
     label, key = outcome.column.name, subjects[0] if subjects else ()
     horizon = named_horizon(table, time, label)
     why, is_certain = f"{label} seems to look {duration_text(horizon)} ahead", bool(horizon)
@@ -89,9 +89,7 @@ def separate(
         if not horizon:
             horizon = overlaps[key]
             same = f" for the same {' and '.join(key)}" if key else ""
-            why = (
-                f"{label} stays alike{same} for about {duration_text(horizon)}, and may look ahead"
-            )
+            why = f"{label} is similar{same} for about {duration_text(horizon)}, and may look ahead"
     if not horizon:
         return Separation()
     if has_room(table.columns[time], outcome, horizon):
@@ -116,13 +114,13 @@ def _follows_time(table: Table, time: str, outcome: Outcome) -> bool:
 
 
 def duration_text(length: int) -> str:
-    """A horizon in words, such as "7 days"."""
+    """Formats a duration (µs) in words, such as "7 days"."""
     count, unit = duration_parts(length)
     return f"{count} {unit.removesuffix('s') if count == 1 else unit}"
 
 
 def duration_parts(length: int) -> tuple[int, str]:
-    """A horizon as a number of its largest whole unit."""
+    """Returns a duration (µs) as a count and the largest unit that divides it."""
     units = {"days": DAY, "hours": HOUR, "minutes": _MINUTE, "seconds": SECOND}
     units |= {"milliseconds": MILLISECOND, "microseconds": 1}
     unit = next(name for name, size in units.items() if length % size == 0)
@@ -135,9 +133,10 @@ def _rounded_up(length: float) -> int:
 
 
 def _overlap(table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> int:
-    """The time (µs) over which a subject's outcomes cease to be alike; 0 if they never are.
+    """Returns the time (µs) over which a subject's outcomes stay correlated.
 
-    It is also 0 if they stay equally alike at any distance, as those of a risky customer do.
+    Returns 0 if they are uncorrelated, or equally correlated at any distance, as for a risky
+    customer.
     """
     times, outcomes = numbers(table.columns[time]), outcome.numbers()
     values = outcomes[:, np.argmax(np.nanvar(outcomes, axis=0))]
@@ -147,19 +146,19 @@ def _overlap(table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) ->
     # Rows of one moment, such as the lines of an order, are on the same side of any split.
     is_new = (np.diff(codes[rows], prepend=-1) != 0) | (np.diff(times[rows], prepend=np.nan) != 0)
     codes, times, values = (each[rows[is_new]] for each in (codes, times, values))
-    likeness, distances = [], []
+    correlations, distances = [], []
     for lag in _LAGS:
         first = np.flatnonzero(codes[lag:] == codes[:-lag])
         if len(first) < _FEWEST_PAIRS:
             break
-        likeness.append(correlation(values[first], values[first + lag]))
+        correlations.append(correlation(values[first], values[first + lag]))
         distances.append(float(np.median(times[first + lag] - times[first])))
-        if likeness[0] < _SIMILAR or likeness[-1] <= 0:
+        if correlations[0] < _SIMILAR or correlations[-1] <= 0:
             break
-    if not likeness:
+    if not correlations:
         return 0
-    floor = max(0.0, min(likeness))
-    if likeness[0] - floor < _FADING:
+    floor = max(0.0, min(correlations))
+    if correlations[0] - floor < _FADING:
         return 0
-    faded = floor + 0.05 * (likeness[0] - floor)
-    return _rounded_up(next(d for d, c in zip(distances, likeness, strict=True) if c <= faded))
+    faded = floor + 0.05 * (correlations[0] - floor)
+    return _rounded_up(next(d for d, c in zip(distances, correlations, strict=True) if c <= faded))

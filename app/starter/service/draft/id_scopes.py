@@ -31,7 +31,7 @@ _ALIKE, _DENSE, _NEARLY_ALL = 0.5, 0.8, 0.95
 
 
 class IdScopes:
-    """The evidence in one table. ``scopes`` numbers the scope of each row, or is -1."""
+    """Compares a table's ids across scopes. ``scopes`` has each row's scope index, or -1."""
 
     def __init__(self, table: Table, key: str, scopes: Ints) -> None:
         self._table, self._key = table, as_key(table.columns[key])
@@ -40,12 +40,12 @@ class IdScopes:
         is_sampled = ids % max(1, min(table.rows // _SAMPLE, count_groups(ids) // 100)) == 0
         self._rows = np.flatnonzero((ids >= 0) & (scopes >= 0) & is_sampled)
         self._ids, self._scopes = combined(ids[self._rows]), scopes[self._rows]
-        self._things = combined(self._ids, self._scopes)
-        self._first = np.unique(self._things, return_index=True)[1]
+        self._scoped_ids = combined(self._ids, self._scopes)
+        self._first = np.unique(self._scoped_ids, return_index=True)[1]
 
     @property
     def is_shared(self) -> bool:
-        """Whether enough ids occur in several scopes for the question to matter."""
+        """Whether a significant number of ids occur in more than one scope."""
         repeats = len(self._first) - count_groups(self._ids)
         return repeats >= max(_ENOUGH, 0.05 * count_groups(self._ids))
 
@@ -53,11 +53,11 @@ class IdScopes:
     def is_unique(self) -> bool:
         """Whether a scope has each id once, and not by chance; a few mistakes are allowed."""
         expected = count_pairs(self._ids) * _chance(self._scopes)
-        return expected >= 4 and count_pairs(self._things) <= 0.1 * expected
+        return expected >= 4 and count_pairs(self._scoped_ids) <= 0.1 * expected
 
     @cached_property
     def agrees(self) -> bool:
-        """Whether rows of different scopes with the same id are alike in some other column."""
+        """Whether rows with the same id in different scopes match in another column."""
         # Pairs in the order of the rows would be alike in any column by which those are sorted.
         a, b = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
         order = numbers(take(self._key, self._rows))
@@ -94,7 +94,7 @@ class IdScopes:
         return names
 
     def levels(self) -> list[str]:
-        """The numbers that stay alike over time for an id in a scope, but not across scopes."""
+        """Returns the numeric columns that are stable per id only within a scope."""
         a, b = self._repeats(over_time=True)
         c, d = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
         before, after = self._scope_changes()
@@ -136,8 +136,8 @@ class IdScopes:
         rows = np.arange(len(self._rows))
         if over_time and (time := event_time(self._table)):
             moments = key_codes(self._table, [time])[self._rows]
-            rows = np.unique(combined(self._things, moments), return_index=True)[1]
-        return _neighbors(rows, self._things)
+            rows = np.unique(combined(self._scoped_ids, moments), return_index=True)[1]
+        return _neighbors(rows, self._scoped_ids)
 
     def _scope_changes(self) -> tuple[Ints, Ints]:
         """Pairs of successive rows with the same id, but different scopes."""

@@ -1,4 +1,4 @@
-"""Tells identifiers from quantities."""
+"""Distinguishes identifiers from quantities."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.app.starter.service.draft.tables import Column
 _MOST_RANKS = 30
 """A column such as ``floor_number`` with more values than this is taken for an identifier."""
 _CATEGORIES = ((100, 5), (1_000, 20))
-"""Up to so many values, each needs so many rows on average."""
+"""Limits for a category: (maximum distinct values, minimum average rows per value)."""
 
 
 def has_whole_numbers(column: Column) -> bool:
@@ -31,7 +31,7 @@ def has_whole_numbers(column: Column) -> bool:
 
 
 def as_key(column: Column) -> Column:
-    """A column of whole floats as integers; any other column as it is."""
+    """Casts a float column of whole numbers to integers. Other columns are unchanged."""
     if not has_whole_numbers(column):
         return column
     floats = numbers(column)
@@ -40,7 +40,7 @@ def as_key(column: Column) -> Column:
 
 
 def is_named_id(column: Column) -> bool:
-    """Whether its name and values say that a column identifies something."""
+    """Checks whether a column's name and values suggest an identifier."""
     if not (may_say_id(column.name) and column.is_key):
         return False
     if says_id(column.name) or column.dtype == "str":
@@ -49,7 +49,7 @@ def is_named_id(column: Column) -> bool:
 
 
 def is_row_id(column: Column) -> bool:
-    """Whether a column names the rows: unique text, a unique id, or 1, 2, 3, …"""
+    """Checks whether a column identifies rows: unique strings, a unique id or a counter."""
     if not (column.is_key and column.is_unique):
         return False
     # R keeps the row names of a subset, so they need not be consecutive.
@@ -60,5 +60,5 @@ def is_row_id(column: Column) -> bool:
 
 
 def is_category(column: Column) -> bool:
-    """Whether an identifier has so few values that a model can learn something about each."""
-    return any(column.distinct <= min(most, column.known // rows) for most, rows in _CATEGORIES)
+    """Checks whether an id has few enough values to be used as a categorical feature."""
+    return any(column.distinct <= min(limit, column.known // rows) for limit, rows in _CATEGORIES)

@@ -1,4 +1,4 @@
-"""Decides which columns of the table to learn from would be known when a prediction is made."""
+"""Decides which of the main table's columns are known at prediction time."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tondo.app.starter.service.draft.views import Facts
 
 _MOST_GROUPINGS = 5
 _OFTEN = 0.05
-"""A time that is after the row's own in more of the rows than this was written afterwards."""
+"""A time column is omitted if it follows the event time in more than this fraction of rows."""
 
 
 def usable_columns(
@@ -34,7 +34,7 @@ def usable_columns(
     *,
     has_same_row: bool,
 ) -> list[str]:
-    """Those of the columns that say something, and that do not give the outcome away alone.
+    """Returns the informative columns that do not leak the outcome on their own.
 
     ``ids`` maps each id to its whole key, which may include a tenant.
     ``has_same_row`` says that the model reads values of the row that it predicts.
@@ -73,7 +73,7 @@ def without_totals(
     totals: LifetimeTotals,
     screening: Screening,
 ) -> list[str]:
-    """The columns without lifetime totals, such as those that an export has joined to each row."""
+    """Removes lifetime totals, which exports often join to each row, from ``names``."""
     repeated = [
         ids[name] for name in table.columns if name in ids and not is_unique(table, ids[name])
     ]
@@ -140,16 +140,16 @@ def drop_determining(
     related: Related,
     screening: Screening,
 ) -> tuple[list[str], list[Facts]]:
-    """The columns and the facts without those from which the outcome can be computed together."""
+    """Removes the columns and facts that jointly determine the outcome."""
     evidence = screening.evidence
-    places = {name: (-1, name) for name in names if name not in ids}
-    columns = {name: take(table.columns[name], evidence.rows) for name in places}
-    owners = dict.fromkeys(places, table.name)
+    origins = {name: (-1, name) for name in names if name not in ids}
+    columns = {name: take(table.columns[name], evidence.rows) for name in origins}
+    owners = dict.fromkeys(origins, table.name)
     trusted: set[str] = set()
     for (index, name), column in related.looked_up.items():
         facts = related.facts[index]
         label = f"{index}:{name}"
-        places[label], columns[label], owners[label] = (index, name), column, facts.table.name
+        origins[label], columns[label], owners[label] = (index, name), column, facts.table.name
         if not is_unique(table, facts.columns):  # such as a list price, which many rows share
             trusted.add(label)
     moments = numbers(take(table.columns[time], evidence.rows)) if time else 0.0
@@ -159,29 +159,29 @@ def drop_determining(
             columns[label] = Column(column.name, "float", ages)
     dropped: set[tuple[int, str]] = set()
     while members := evidence.determining(columns):
-        shown = [screening.label(owners[each], places[each][1]) for each in members]
-        together = " and ".join(dict.fromkeys(shown))
-        verb = "together determine" if len(set(shown)) > 1 else "determines"
+        display_names = [screening.label(owners[each], origins[each][1]) for each in members]
+        together = " and ".join(dict.fromkeys(display_names))
+        verb = "together determine" if len(set(display_names)) > 1 else "determines"
         why = f"{together} {verb} {evidence.outcome.column.name}"
         suspects = evidence.implicated({each: columns[each] for each in members}, trusted)
         if len(columns) == 1 and not dropped:
             suspects = []  # without its only input there would be no model, so it gets a note
-        leaks = [m for m in suspects if screening.suspect(owners[m], places[m][1], why)]
+        leaks = [m for m in suspects if screening.suspect(owners[m], origins[m][1], why)]
         if not leaks:
             screening.note(f"Check: {why}, so the score will be close to perfect.")
         # The other totals of a leaking column go with it.
         leaks = [
-            n for n in columns if screening.label(owners[n], places[n][1]) in screening.suspects
+            n for n in columns if screening.label(owners[n], origins[n][1]) in screening.suspects
         ]
-        dropped |= {places[each] for each in leaks}
+        dropped |= {origins[each] for each in leaks}
         for each in leaks or members:
             del columns[each]
     members = evidence.nearly_determining(columns)
-    labels = list(dict.fromkeys(screening.label(owners[m], places[m][1]) for m in members))
+    labels = list(dict.fromkeys(screening.label(owners[m], origins[m][1]) for m in members))
     if len(labels) > 1:
         screening.note(
             f"Check: {' and '.join(labels)} together predict {evidence.outcome.column.name} almost "
-            "perfectly. If one of them follows from it, remove that one from definitions.py."
+            "perfectly. If a column is derived from the label, remove it from definitions.py."
         )
     facts_left = [
         replace(facts, features=[name for name in facts.features if (index, name) not in dropped])

@@ -7,7 +7,7 @@ from functools import lru_cache
 
 _IDS = ("uuid", "guid", "id", "key", "fk", "pk")
 _NUMBERS = ("number", "code", "num", "no", "nr", "nbr", "ref")
-"""Endings of keys that quantities have, too, as in ``floor_number``."""
+"""Key suffixes that also occur in quantities, such as ``floor_number``."""
 _NOT_AN_ID = re.compile(
     r"(paid|valid|humid|liquid|fluid|solid|covid|acid|hybrid|lipid|rapid|oid|turbid|pyramid|squid"
     r"|morbid|[dtmn][ou][nrc]key|whiskey|^(grid|bid|mid|kid|aid|raid|lid|said|laid))$"
@@ -42,7 +42,7 @@ _IRREGULAR = {"people": "person", "children": "child", "men": "man", "women": "w
 
 
 def singular(word: str) -> str:
-    """A form that the singular and the plural of an English noun share; not always a word."""
+    """Reduces an English noun's singular and plural to one form, which may not be a word."""
     word = _IRREGULAR.get(word, word)
     word = re.sub(r"(?<=.)(ies|ie)$", "y", word)
     return re.sub(r"(?<=..)(s|x|ch|sh)es?$|(?<=..[^su])s$", r"\1", word)
@@ -56,7 +56,7 @@ def row_name(table: str) -> str:
 
 @lru_cache(maxsize=4096)
 def _split(name: str) -> tuple[tuple[str, ...], str]:
-    """The words of a name without the part that marks a key, and that part."""
+    """Splits a name into its words and its key marker, such as ``id``."""
     words = name.split("_")
     if len(words) > 1 and words[-1].isdecimal():  # player_id_2
         rest, mark = _split("_".join(words[:-1]))
@@ -82,55 +82,55 @@ def subject(name: str) -> str:
 
 
 def stem(name: str) -> str:
-    """A form that is equal for ``customer``, ``customer_id``, ``customerid`` and ``customers``."""
+    """Normalizes a name so that ``customer``, ``customer_id`` and ``customers`` are equal."""
     return singular("".join(_split(name)[0]))
 
 
 def table_stems(name: str) -> frozenset[str]:
-    """The stems of what a table may be about: ``shop_customers`` is also about customers."""
+    """Returns the entity stems in a table name, like ``customer`` in ``shop_customers``."""
     words = [w for w in name.split("_") if w not in _TABLE_AFFIXES and not w.isdecimal()]
     stems = {singular("".join(words[start:])) for start in range(len(words))}
     return frozenset(stems | {re.sub(r"^(dim|fact|tbl)(?=....)", "", each) for each in stems})
 
 
 def is_own_key(name: str, table: str) -> bool:
-    """Whether a key names what its table lists, as id or customer_id does in customers."""
+    """Checks whether a key identifies its own table's rows, like customer_id in customers."""
     return stem(name) in {"", *table_stems(table)}
 
 
 def has_role(name: str, target: str) -> bool:
-    """Whether a name is a stem with a role, as ``home_team_id`` and ``team_2`` are for ``team``."""
+    """Checks whether a name adds a role to ``target``, like ``home_team_id`` for ``team``."""
     words = [singular(word.rstrip("0123456789")) for word in _split(name)[0]]
     is_joined = bool(_split(name)[1]) and len(target) > 3 and stem(name).endswith(target)
     return target in words or is_joined
 
 
 def says_id(name: str) -> bool:
-    """Whether a name clearly is that of an identifier or a code."""
+    """Checks whether a name clearly denotes an identifier or a code."""
     name = name.removesuffix("_prefix")  # part of a code is a code
     return _split(name)[1] in (*_IDS, "code") or name.split("_")[-1] in _CODES
 
 
 def may_say_id(name: str) -> bool:
-    """Whether a name may be that of an identifier, such as ``order_no`` or ``patient``."""
+    """Checks whether a name may denote an identifier, such as ``order_no`` or ``patient``."""
     return says_id(name) or bool(_split(name)[1]) or names_an_entity(name)
 
 
 def may_be_a_count(name: str) -> bool:
-    """Whether a name that may be that of an id is also usual for quantities: ``floor_number``."""
+    """Checks whether an id-like name may be a quantity, such as ``floor_number``."""
     return _split(name)[1] in ("num", "number") and not names_an_entity(name)
 
 
 def names_a_row_number(name: str) -> bool:
-    """Whether a name, such as ``row_id``, says that a column only counts the rows of its table."""
+    """Checks whether a name denotes a row counter, such as ``row_id``."""
     return stem(name) in _ROW_NUMBERS
 
 
 def names_an_entity(name: str) -> bool:
-    """Whether a name is that of a person or thing that is usually numbered, such as ``store``."""
+    """Checks whether a name denotes a common entity type, such as ``store``."""
     return subject(name) in _PEOPLE | _THINGS
 
 
 def names_a_person(name: str) -> bool:
-    """Whether a name is that of a person, such as ``patient`` or ``user_id``."""
+    """Checks whether a name denotes a person, such as ``patient`` or ``user_id``."""
     return subject(name) in _PEOPLE

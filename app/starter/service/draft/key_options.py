@@ -1,4 +1,4 @@
-"""The options --within, --id and --duplicates, which say what identifies things and rows."""
+"""Parses the --within, --id and --duplicates options."""
 
 from __future__ import annotations
 
@@ -26,15 +26,18 @@ def with_key_options(
     ids: Sequence[str],
     duplicates: Sequence[str],
 ) -> Guidance:
-    """Adds the options as they were typed. Raises BadInput for those that cannot work."""
-    named = frozenset(find_option_column(tables, predicted, name, "--id") for name in listed(ids))
-    if both := named & guidance.keep:
+    """Adds the key options to ``guidance``. Raises BadInput for invalid options."""
+    id_columns = frozenset(
+        find_option_column(tables, predicted, name, "--id") for name in listed(ids)
+    )
+    if conflicts := id_columns & guidance.keep:
         raise BadInput(
-            f"--id and --keep both name {'.'.join(min(both))}", "Leave out one of the two."
+            f"--id and --keep both name {'.'.join(min(conflicts))}",
+            "Remove one of the two options.",
         )
     return replace(
         guidance,
-        ids=named,
+        ids=id_columns,
         within=dict(_scope(text, tables, predicted) for text in within),
         drops_duplicates=dict(_duplicates(text, tables) for text in duplicates),
     )
@@ -51,7 +54,7 @@ def _scope(text: str, tables: Sequence[Table], predicted: ColumnName) -> tuple[C
         return key, ""
     if right.casefold() == "file" and "file" not in table.columns:
         if len(table.files) < 2:
-            raise BadInput(f"{table.name} has only one file", f"Leave out --within {text}.")
+            raise BadInput(f"{table.name} has only one file", f"Remove --within {text}.")
         return key, FILE
     if find_column([table], right, "--within")[1].name == key[1]:
         raise BadInput(f"--within {text} names the same column twice", hint)

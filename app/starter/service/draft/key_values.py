@@ -20,7 +20,7 @@ _DIFFERENT_RANGES, _FEWEST_ROWS = 0.6, 10
 
 
 def screen_key_values(table: Table, keys: Collection[str], screening: Screening) -> None:
-    """Leaves out values that another column names, or warns if only their ranges suggest that."""
+    """Omits a key/value table's value columns, or warns if the layout is uncertain."""
     attributes = [
         name
         for name, column in table.columns.items()
@@ -36,15 +36,16 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
             continue
         if attribute := next(filter(_ATTRIBUTE.fullmatch, attributes), ""):
             why = (
-                f"it seems to mean something else for each {attribute}. Give each {attribute} its "
+                f"its meaning seems to differ for each {attribute}. Give each {attribute} its "
                 f"own column, or add --keep {label} to aggregate them together"
             )
             screening.leave_out(table.name, name, why)
             screening.suspects.append(label)
         elif attribute := next((n for n in attributes if _sets_range(table, n, column)), ""):
             note = (
-                f"Check: {label} has another range for each {attribute}, but all are aggregated "
-                f"together. If they are different quantities, give each {attribute} its own column."
+                f"Check: {label} has a different range for each {attribute}, but all are "
+                f"aggregated together. If they are different quantities, give each {attribute} "
+                "its own column."
             )
             screening.warn(table.name, name, note)
 

@@ -30,7 +30,7 @@ _FEWEST_REPEATS, _ALIKE = 100, 0.3
 
 
 def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
-    """A note for each table whose own, linked id is shared by rows with nothing else in common."""
+    """Warns about tables that reuse a linked id for unrelated rows."""
     linked = links.columns() - set(links.tenants)
     by_name = {table.name: table for table in tables}
     for owner, name in sorted(key for key in linked if is_own_key(key[1], key[0])):
@@ -43,8 +43,8 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
         scopes = IdScopes(table, name, ranks_in_groups(key_codes(table, [name])))
         if scopes.is_shared and not scopes.agrees:
             yield (
-                f"Check: unrelated rows of {owner} have the same {name}, so links by it mix them "
-                "up. If the numbering starts again, say each year, give all linked tables a "
+                f"Check: unrelated rows of {owner} have the same {name}, so joins on it mix them "
+                "up. If the numbering restarts, for example each year, give all linked tables a "
                 f"column for that, and add --within {owner}.{name}=COLUMN."
             )
 
@@ -52,7 +52,7 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
 def distant_subject_notes(
     main: Table, outcome: Outcome, all_facts: Sequence[Facts], by: Sequence[str]
 ) -> Iterator[str]:
-    """A note for each id in a linked table whose rows have similar outcomes, but are split up."""
+    """Warns about linked ids whose rows have similar outcomes but span the split."""
     for facts in all_facts:
         table = facts.table
         ids = [

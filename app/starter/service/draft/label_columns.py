@@ -1,4 +1,4 @@
-"""Finds the values of a text column that are one label in several spellings."""
+"""Detects different spellings of the same label in a string column."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
     are_labels = len(counts) <= _MOST_LABELS and (is_outcome or not is_named_like_an_id(raw.name))
     if are_labels:
         is_flag = _is_flag(counts)
-        most = sum(counts.values()) * (1 if is_flag or is_outcome else RARE)
+        max_rows = sum(counts.values()) * (1 if is_flag or is_outcome else RARE)
         words = {"", *PLACEHOLDERS, *(["na"] if is_flag else [])}
         empty = [
-            text for text in counts if text.strip().casefold() in words and counts[text] <= most
+            text for text in counts if text.strip().casefold() in words and counts[text] <= max_rows
         ]
         counts = {text: count for text, count in counts.items() if text not in empty}
         spellings = _flag_spellings(counts) if is_flag else _spellings(counts, _folded)
         if not is_flag and (codes := _case_sensitive(counts)):
             spellings = _spellings(counts, _trimmed)
             finding.notes.append(
-                f"{raw.name} has {listed(codes)}, which are all frequent and stay apart. If they "
-                "mean the same, correct the file."
+                f"{raw.name} has {listed(codes)}, which are all frequent and remain distinct. If "
+                "they are the same value, correct the file."
             )
         typos = _typos(counts, spellings, is_flag=is_flag)
         finding.read_as_empty(raw, empty, "no value")
@@ -56,7 +56,9 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
         text, usual = next(iter(spellings.items()))
         start = f"{raw.place_of(text)}: {raw.name} has {text!r} besides {usual!r}."
         if len(spellings) > _MOST_SPELLINGS:
-            end = f"{len(spellings):,} values differ in this way, and stay apart: correct the file."
+            end = (
+                f"{len(spellings):,} values differ like this and are not merged: correct the file."
+            )
         else:
             finding.read_as |= spellings
             others = f", as are {listed(list(spellings)[1:])}" if len(spellings) > 1 else ""
@@ -66,7 +68,7 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
 
 
 def _case_sensitive(counts: Mapping[str, int]) -> list[str]:
-    """Frequent labels whose case has a meaning: genotypes, or all that a column distinguishes."""
+    """Returns frequent labels whose case matters, such as the genotypes Aa and AA."""
     rare = RARE * sum(counts.values())
     groups: dict[str, set[str]] = {}
     for text in (text for text in counts if counts[text] > rare):
@@ -87,7 +89,7 @@ def _folded(text: str) -> str:
 
 
 def _spellings(counts: Mapping[str, int], key: Callable[[str], object]) -> dict[str, str]:
-    """Maps texts to the most frequent one with the same key, or the tidiest of equally frequent."""
+    """Maps each variant to the most frequent spelling, preferring trimmed strings."""
     usual: dict[object, str] = {}
     for text in sorted(counts, key=lambda text: (text != _trimmed(text), -counts[text], text)):
         usual.setdefault(key(text), text)
@@ -101,11 +103,11 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
         if text.strip().casefold() not in {"", "na", *PLACEHOLDERS}:
             rows[_folded(text)] = rows.get(_folded(text), 0) + count
     total = sum(rows.values())
-    known = [word for word in rows if word in _TRUTH]
-    is_clear = all(_PARTNER.get(w, w) in rows or rows[w] <= RARE * total for w in known)
-    others = total - sum(rows[word] for word in known)
+    flag_words = [word for word in rows if word in _TRUTH]
+    is_clear = all(_PARTNER.get(w, w) in rows or rows[w] <= RARE * total for w in flag_words)
+    others = total - sum(rows[word] for word in flag_words)
     is_rest_rare = others <= min(_MOST_TYPOS, RARE * total)
-    return len({_TRUTH[word] for word in known}) == 2 and is_clear and is_rest_rare
+    return len({_TRUTH[word] for word in flag_words}) == 2 and is_clear and is_rest_rare
 
 
 def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
@@ -118,7 +120,7 @@ def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
 
 
 def _typos(counts: Mapping[str, int], spellings: Mapping[str, str], *, is_flag: bool) -> list[str]:
-    """Single values that are nearly one of a few frequent labels."""
+    """Returns values that occur once and resemble a frequent label, or a flag's invalid values."""
     if is_flag:
         return [text for text in counts if _folded(text) not in _TRUTH]
     labels = {text: count for text, count in counts.items() if text not in spellings}

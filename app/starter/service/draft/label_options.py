@@ -13,9 +13,9 @@ _NO = frozenset({"no", "n", "false", "f", "0", "0.0"})
 
 
 def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_requested: bool) -> Table:
-    """The table with a bool for a label that has one value and blanks, if the user agrees.
+    """Converts a label with one value and blanks to a boolean, if the user agrees.
 
-    Raises BadInput if they do not, or if that ``is_requested`` for another kind of label.
+    Raises BadInput if the user declines, or if ``is_requested`` is set for any other kind of label.
     """
     column = table.columns[label]
     blanks = table.rows - column.known
@@ -24,7 +24,7 @@ def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_reques
             raise BadInput(
                 f"--blank-is-no needs a label with one value and blanks, but {label} has "
                 f"{column.distinct:,} different values and {blanks:,} blanks",
-                "Leave out this option. Rows with a blank label are then not learned from.",
+                "Remove --blank-is-no. Rows with a blank label are then excluded from training.",
             )
         return table
     mark = column.values.drop_null()[0].as_py()

@@ -1,4 +1,4 @@
-"""Finds the columns that give the outcome away, in its own table or through a link."""
+"""Finds columns that leak the outcome, in the main table or through a link."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ from tondo.training.package.arrays import Floats
 
 _SAMPLE, _FORMULA_SAMPLE = 20_000, 3_000
 _SUSPICIOUS = 0.7
-"""The share of a yes/no outcome above which a single column deserves a warning."""
+"""A column that explains more than this fraction of a binary outcome gets a warning."""
 _NOTICEABLE = 0.02
 _ENOUGH, _TOGETHER = 10, 0.9
-"""The rows without an outcome from which something follows, and the share that has to agree."""
+"""The minimum number of unlabeled rows, and the fraction of them that must agree."""
 _FEWEST_GROUPS, _MOST_CATEGORIES, _MOST_COMPARED = 20, 30, 60
 
 
@@ -54,11 +54,11 @@ class Evidence:
 
     @cached_property
     def rows(self) -> Ints:
-        """The numbers of the sampled rows, in order."""
-        known = np.flatnonzero(~np.isnan(numbers(self.outcome.column)))
-        if len(known) <= _SAMPLE:
-            return known
-        return np.sort(np.random.default_rng(0).choice(known, _SAMPLE, replace=False))
+        """The sorted indices of the sampled rows."""
+        labeled_rows = np.flatnonzero(~np.isnan(numbers(self.outcome.column)))
+        if len(labeled_rows) <= _SAMPLE:
+            return labeled_rows
+        return np.sort(np.random.default_rng(0).choice(labeled_rows, _SAMPLE, replace=False))
 
     @cached_property
     def outcomes(self) -> Floats:
@@ -66,11 +66,11 @@ class Evidence:
         return replace(self.outcome, column=take(self.outcome.column, self.rows)).numbers()
 
     def explained(self, values: Floats) -> float:
-        """The share of the outcome that these values explain alone."""
+        """Returns the fraction of the outcome's variance that ``values`` explain."""
         return explained(values, self.outcomes)
 
     def leak(self, column: Column, *, is_id: bool = False, limit: float = TOO_GOOD) -> str:
-        """Why a column may be a consequence of the outcome; "" if nothing suggests it."""
+        """Returns the reason why a column may leak the outcome, or ""."""
         name, values = column.name, numbers(column)
         if why := leak(name, values, self.outcomes, is_id=is_id, limit=limit):
             return why
@@ -94,7 +94,7 @@ class Evidence:
         return False
 
     def warning(self, column: Column) -> str:
-        """A warning for a column that is kept although it explains most of a yes/no outcome."""
+        """Returns a warning if a retained column explains most of a binary outcome."""
         if self.outcome.answer != "probability":
             return ""
         share = self.explained(numbers(column))
@@ -106,19 +106,19 @@ class Evidence:
         )
 
     def determining(self, columns: Mapping[str, Column]) -> list[str]:
-        """The names of columns from which the outcome can be computed; none if there are none."""
-        some = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
-        values = {name: numbers(column)[some] for name, column in columns.items()}
+        """Returns the columns, if any, from which the outcome can be computed."""
+        sample = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
+        values = {name: numbers(column)[sample] for name, column in columns.items()}
         quantities = {n: values[n] for n, c in columns.items() if is_number(c) or c.dtype == "bool"}
         categories = {
             name: values[name]
             for name, column in columns.items()
             if (column.is_key or column.dtype == "bool") and column.distinct <= _MOST_CATEGORIES
         }
-        outcomes, label = self.outcomes[some], self.outcome.column
+        outcomes, label = self.outcomes[sample], self.outcome.column
         names: list[str] = []
         if is_number(label) and self.outcome.answer != "probability":
-            names = formula_columns(quantities, numbers(take(label, self.rows))[some])
+            names = formula_columns(quantities, numbers(take(label, self.rows))[sample])
         if not names and self.outcome.answer != "value":
             names = rule_columns(quantities, categories, outcomes)
         return names or lookup_columns(categories, outcomes) or self._compared(columns)
@@ -139,14 +139,14 @@ class Evidence:
         """The names of a few columns from which a flexible model predicts almost perfectly."""
         values = {name: numbers(column) for name, column in columns.items()}
         if self.outcome.answer == "value":
-            some = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
-            quantities = {n: values[n][some] for n, c in columns.items() if is_number(c)}
-            if names := curve_columns(quantities, self.outcomes[some, 0]):
+            sample = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
+            quantities = {n: values[n][sample] for n, c in columns.items() if is_number(c)}
+            if names := curve_columns(quantities, self.outcomes[sample, 0]):
                 return names
         return TrialModel(values, self.outcomes).determining()
 
     def presence_warning(self, table: str, is_listed: Mask) -> str:
-        """A warning for a table without a time if having a row in it predicts the outcome."""
+        """Warns if merely having a row in an untimed table predicts the outcome."""
         share = self.explained(is_listed.astype(np.float64))
         if share < _NOTICEABLE + 15 / len(is_listed):
             return ""
@@ -157,14 +157,14 @@ class Evidence:
             effect += f" (its rate is {listed:.0%} with one, and {others:.0%} without)"
         return (
             f"Check: {effect}. If such rows are added after the outcome, the score is too high: "
-            f"leave {table} out of --data, or add the time of each row."
+            f"remove {table} from --data, or add the time of each row."
         )
 
     def implicated(self, columns: Mapping[str, Column], trusted: Collection[str]) -> list[str]:
-        """Those of the columns that determine the outcome together which a model must not read.
+        """Chooses which of the columns that jointly determine the outcome to drop.
 
-        The data cannot tell which of them come after the outcome. So only those stay that say
-        nothing about it alone, or that are ``trusted``, unless all of them are.
+        The data cannot show which are written after the outcome. A column is retained only if it is
+        not predictive on its own, or is ``trusted`` while others are not.
         """
         shares = {name: self.explained(numbers(column)) for name, column in columns.items()}
         suspects = [name for name in columns if name not in trusted] or list(columns)
@@ -174,7 +174,7 @@ class Evidence:
 
 
 def comes_with(column: Column, outcome: Column) -> bool:
-    """Whether a column is missing where the outcome is, and almost nowhere else."""
+    """Checks whether a column and the outcome are null in nearly the same rows."""
     if not _ENOUGH <= outcome.values.null_count < len(outcome.values):
         return False
     unknown = np.asarray(outcome.values.is_null())
@@ -183,7 +183,7 @@ def comes_with(column: Column, outcome: Column) -> bool:
 
 
 class GroupOutcomes:
-    """The outcomes of each group of rows, to recognise columns that were computed from them.
+    """The outcomes of each group of rows, to recognize columns that were computed from them.
 
     A customer's ``return_rate`` is such a column if it includes the orders to be predicted. An
     honest column cannot be closer to a group's mean outcome than sampling noise allows, but such a
@@ -192,19 +192,19 @@ class GroupOutcomes:
 
     def __init__(self, outcome: Outcome, key: Collection[Column]) -> None:
         is_usable = outcome.answer != "classes" or is_number(outcome.column)
-        plain = (
+        labels = (
             outcome.numbers()[:, 0] if outcome.answer == "probability" else numbers(outcome.column)
         )
         self._codes = group_codes([column.values for column in key])
-        known = (self._codes >= 0) & ~np.isnan(plain)
-        self._sizes = np.bincount(self._codes[known], minlength=count_groups(self._codes))
-        self._means = group_means(self._codes, plain)
-        unexplained = 1 - group_agreement(self._codes, plain)
+        is_valid = (self._codes >= 0) & ~np.isnan(labels)
+        self._sizes = np.bincount(self._codes[is_valid], minlength=count_groups(self._codes))
+        self._means = group_means(self._codes, labels)
+        unexplained = 1 - group_agreement(self._codes, labels)
         is_usable = is_usable and (self._sizes > 1).sum() >= _FEWEST_GROUPS and unexplained > 1e-6
         order = np.argsort(self._codes, kind="stable")
-        repeats = np.flatnonzero((np.diff(self._codes[order]) == 0) & known[order][1:])[:1_000]
+        repeats = np.flatnonzero((np.diff(self._codes[order]) == 0) & is_valid[order][1:])[:1_000]
         self._pairs = order[repeats], order[repeats + 1]
-        self._noise = unexplained * float(np.nanvar(plain)) if is_usable and len(repeats) else 0.0
+        self._noise = unexplained * float(np.nanvar(labels)) if is_usable and len(repeats) else 0.0
 
     @property
     def can_tell(self) -> bool:
@@ -218,16 +218,16 @@ class GroupOutcomes:
         values = numbers(column)
         if (np.abs(values[self._pairs[0]] - values[self._pairs[1]]) > 0).mean() > 0.05:
             return False  # it varies within groups
-        own = group_means(self._codes, values)
-        known = ~np.isnan(own) & (self._sizes > 0)
-        if (self._sizes[known] > 1).sum() < _FEWEST_GROUPS:
+        column_means = group_means(self._codes, values)
+        is_valid = ~np.isnan(column_means) & (self._sizes > 0)
+        if (self._sizes[is_valid] > 1).sum() < _FEWEST_GROUPS:
             return False
-        sizes, means = self._sizes[known], self._means[known]
+        sizes, means = self._sizes[is_valid], self._means[is_valid]
         # With one winner in each race, or with ranks, the size of a group alone gives its mean.
         limit = min(self._noise, self._misfit(np.column_stack([sizes, 1 / sizes]), means, sizes))
         return limit > 1e-9 * self._noise and any(
             self._misfit(each, means, sizes) < 0.25 * limit
-            for each in self._as_means(own[known], sizes)
+            for each in self._as_means(column_means[is_valid], sizes)
         )
 
     @staticmethod
@@ -237,7 +237,7 @@ class GroupOutcomes:
 
     @staticmethod
     def _misfit(values: Floats, means: Floats, sizes: Ints) -> float:
-        """The variance of a single row that the errors of a linear fit of the means imply."""
+        """Returns the per-row residual variance of a linear fit to the group means."""
         weights = np.sqrt(sizes)
         design = np.column_stack([values, np.ones(len(values))]) * weights[:, None]
         errors = means * weights - design @ np.linalg.lstsq(design, means * weights, rcond=None)[0]

@@ -1,4 +1,4 @@
-"""Chooses how the model of a drafted project is fitted."""
+"""Chooses the hyperparameters of a drafted model."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tondo.features.durations import DAY
 
 _FEW_ROWS = 5_000
 _MOST_ROWS_TO_REFIT = 200_000
-"""With more rows, the validation rows add too little to be worth a second training."""
+"""Above this size, the validation rows add too little to justify refitting."""
 _SMALL = {"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}
 _LARGE = {"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}
 _FEWEST_INPUTS = 5
@@ -36,12 +36,12 @@ def _parameters(choices: Choices) -> dict[str, float]:
         + sum(len(facts.features) for facts in choices.facts)
         + sum(1 + len(history.numbers) for history in choices.histories)
     )
-    least_share = round(_FEWEST_INPUTS / max(inputs, _FEWEST_INPUTS), 1)
-    return parameters | {"colsample_bytree": max(parameters["colsample_bytree"], least_share)}
+    min_fraction = round(_FEWEST_INPUTS / max(inputs, _FEWEST_INPUTS), 1)
+    return parameters | {"colsample_bytree": max(parameters["colsample_bytree"], min_fraction)}
 
 
 def half_life_days(choices: Choices) -> int:
-    """Half of the time that the rows cover; 0 for a random split, or less than a week of rows.
+    """Returns half the data's time span in days; 0 for a random split or under a week.
 
     That lets a model follow changes over time. If nothing changes, it costs about as much as
     leaving out a tenth of the rows.

@@ -37,15 +37,15 @@ _FEWEST_INFORMATIVE = 8
 """With fewer entities that differ from the usual value, columns match an aggregate by chance."""
 _FEW = 0.02
 _PIECES = 8
-"""A relation between two columns is fitted with this many straight pieces."""
+"""The number of segments in a piecewise linear fit."""
 _STANDARD_ERRORS = 5
 _EQUAL = 0.002
-"""The share of an aggregate's variance that a column may leave unexplained and still equal it."""
+"""The maximum fraction of unexplained variance for a column to match an aggregate."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Aggregate:
-    """An aggregate of each entity's rows: of all of them, and of the earlier and the later ones."""
+    """A per-entity aggregate over all rows, the earlier rows and the later rows."""
 
     name: str
     overall: Floats
@@ -64,7 +64,7 @@ class _Events:
         self.positions = np.arange(len(rows)) - np.searchsorted(self.codes, self.codes)
 
     def aggregate(self, name: str, kind: str, values: Floats, is_later: Mask) -> _Aggregate:
-        """``values`` and ``is_later`` are in the order of ``rows``."""
+        """Aggregates by entity. ``values`` and ``is_later`` follow the order of ``rows``."""
         parts = (np.ones_like(is_later), ~is_later, is_later)
         return _Aggregate(name, *(self._reduce(kind, values, part) for part in parts))
 
@@ -85,7 +85,7 @@ class _Events:
 
 @dataclass(frozen=True, slots=True)
 class _Aggregates:
-    """What a total of a table's rows may be.
+    """The candidate aggregates that a lifetime total may be derived from.
 
     ``counts`` divides the rows by time, and ``random_counts`` at random; both are None for a table
     without a time.
@@ -98,17 +98,17 @@ class _Aggregates:
     others: Sequence[_Aggregate]
 
     def without(self, names: Collection[str]) -> _Aggregates:
-        """All but the aggregates with these names."""
+        """Returns a copy without the named aggregates."""
         means = [each for each in self.means if each.name not in names]
         return replace(self, means=means, others=[a for a in self.others if a.name not in names])
 
     def match(self, values: Floats, *, is_quantity: bool) -> str:
-        """The name of the aggregate from which the entities' values follow; "" if there is none."""
+        """Returns the name of the aggregate that ``values`` are derived from, or ""."""
         # The mean rank in a race follows from the number of starters, who are all known.
         is_size = not self.counts and 1 - correlation(values, self.sizes) ** 2 <= _EQUAL
-        for each in (self.counts, *self.means, *self.others):
-            if each and is_quantity and not is_size and _equals(values, each):
-                return each.name
+        for aggregate in (self.counts, *self.means, *self.others):
+            if aggregate and is_quantity and not is_size and _equals(values, aggregate):
+                return aggregate.name
         if (
             self.counts
             and self.random_counts
@@ -118,16 +118,16 @@ class _Aggregates:
         ):
             return self.counts.name
         as_mean = values / np.where(self.sizes, self.sizes, np.nan)
-        for each in self.means:
+        for aggregate in self.means:
             for guess in (values, as_mean) if is_quantity else (values,):
-                is_related = not is_quantity or abs(correlation(guess, each.overall)) > 0.15
-                if is_related and _includes(guess, each, self.sizes):
-                    return each.name
+                is_related = not is_quantity or abs(correlation(guess, aggregate.overall)) > 0.15
+                if is_related and _includes(guess, aggregate, self.sizes):
+                    return aggregate.name
         return ""
 
 
 class LifetimeTotals:
-    """Tests columns against the rows of ``main``, and of other timed tables, with the same key."""
+    """Detects lifetime totals by comparing columns with aggregates over the same key."""
 
     def __init__(self, main: Table, time: str, outcome: Outcome, routes: Routes) -> None:
         self._main, self._time, self._outcome, self._routes = main, time, outcome, routes
@@ -138,7 +138,7 @@ class LifetimeTotals:
         self._is_labeled = ~np.isnan(numbers(outcome.column)) & ~np.isnan(self._moments)
 
     def reason(self, key: tuple[str, ...], column: Column) -> str:
-        """Why a column with a value for each row of ``main`` is such a total; "" if it is none."""
+        """Returns the reason why a column seems to be a lifetime total, or ""."""
         is_category = column.dtype in ("str", "bool") and column.distinct <= _PIECES
         if "<" in column.dtype or column.dtype == "time" or not self._is_labeled.any():
             return ""
@@ -174,7 +174,7 @@ class LifetimeTotals:
         return self._end_rows[key]
 
     def _copies(self, column: Column) -> set[str]:
-        """The aggregates of a column of ``main`` itself, in any coding.
+        """Returns the aggregate names for ``column`` and its re-encoded copies.
 
         A value that rarely changes resembles its own mean, but is not computed from it.
         """
@@ -236,7 +236,10 @@ class LifetimeTotals:
 def _aggregates(
     table: Table, names: Sequence[str], events: _Events, is_later: Mask, is_after: Mask | None
 ) -> _Aggregates:
-    """``is_after`` divides the rows for counting, so it must not depend on their number."""
+    """Computes a table's candidate aggregates.
+
+    ``is_after`` splits the rows for counting, so it must not depend on the row count.
+    """
     rows = f"all rows of {table.name}"
     means, others = [], []
     for column in columns_of(table, names[:_MOST_COLUMNS]):
@@ -278,21 +281,21 @@ def _informative(values: Floats) -> int:
 
 
 def _without_outliers(values: Floats, totals: Floats) -> Floats:
-    """The values, with NaN for the few that fit the totals worst: an export may lack some rows."""
-    known = np.flatnonzero(~(np.isnan(values) | np.isnan(totals)))
-    count = int(_FEW * min(_informative(values[known]), _informative(totals[known])))
+    """Replaces the worst-fitting values with NaN, since an export may lack rows."""
+    rows = np.flatnonzero(~(np.isnan(values) | np.isnan(totals)))
+    count = int(_FEW * min(_informative(values[rows]), _informative(totals[rows])))
     if not count:
         return values
-    design = np.column_stack([values[known], np.ones(len(known))])
+    design = np.column_stack([values[rows], np.ones(len(rows))])
     design[:, 0] = (design[:, 0] - design[:, 0].mean()) / design[:, 0].std()
-    errors = np.abs(totals[known] - design @ np.linalg.lstsq(design, totals[known], rcond=None)[0])
+    errors = np.abs(totals[rows] - design @ np.linalg.lstsq(design, totals[rows], rcond=None)[0])
     trimmed = values.copy()
-    trimmed[known[np.argsort(errors)[-count:]]] = np.nan
+    trimmed[rows[np.argsort(errors)[-count:]]] = np.nan
     return trimmed
 
 
 def _equals(values: Floats, aggregate: _Aggregate) -> bool:
-    """Whether values are the aggregate of all rows in some unit, but not of the earlier rows."""
+    """Checks whether ``values`` match the all-time aggregate (up to scale), not the past one."""
     if _EQUAL < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
         values = _without_outliers(values, aggregate.overall)
     misfit = 1 - correlation(values, aggregate.overall) ** 2
@@ -309,19 +312,19 @@ def _equals(values: Floats, aggregate: _Aggregate) -> bool:
 
 def _includes(values: Floats, aggregate: _Aggregate, *controls: Floats) -> bool:
     """Whether knowing the values makes the two parts of an aggregate offset each other."""
-    knowing, freedom = _partial_correlation(aggregate, [values, *controls])
-    if knowing > -0.1:
+    conditional, freedom = _partial_correlation(aggregate, [values, *controls])
+    if conditional > -0.1:
         return False
     # With one winner in each race, the parts offset each other anyway.
     baseline = min(0.0, _partial_correlation(aggregate, controls, ~np.isnan(values))[0])
-    before, after = np.arctanh(np.clip([baseline, knowing], -0.99, 0.99))
+    before, after = np.arctanh(np.clip([baseline, conditional], -0.99, 0.99))
     return bool((before - after) * np.sqrt(freedom) > _STANDARD_ERRORS)
 
 
 def _partial_correlation(
     aggregate: _Aggregate, controls: Sequence[Floats], among: Mask | bool = True
 ) -> tuple[float, int]:
-    """The rank correlation of both parts beyond what the controls explain, and its freedom."""
+    """Returns the two parts' partial rank correlation and degrees of freedom."""
     is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & among
     freedom = int(is_known.sum()) - _PIECES * len(controls) - 3
     if freedom < _FEWEST_ENTITIES:
@@ -334,7 +337,7 @@ def _partial_correlation(
 
 
 def _residuals(targets: Floats, controls: Sequence[Floats]) -> Floats:
-    """What a piecewise linear function of each control leaves unexplained."""
+    """Returns the residuals of a piecewise linear fit on the controls."""
     basis = [np.ones(len(targets))]
     for values in controls:
         knots = np.unique(values)

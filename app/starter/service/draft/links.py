@@ -36,7 +36,7 @@ from tondo.app.starter.service.draft.steps import Cast
 from tondo.app.starter.service.draft.tables import Column, Table
 
 _SOME, _MOST, _NEARLY_ALL = 0.05, 0.5, 0.9
-"""Shares of one column's values that another column has."""
+"""Thresholds for the fraction of one column's values that occur in another."""
 _ENOUGH_VALUES = 10
 """Fewer equal values than this may be a coincidence."""
 _MANY_VALUES = 20
@@ -67,11 +67,11 @@ class Link:
 
 @dataclass(slots=True)
 class Links:
-    """How tables are connected.
+    """The confirmed and candidate links between tables.
 
     ``possible`` links have too little evidence. ``mismatched`` has links whose names fit but whose
     values do not, with the reasons. ``named`` links are the user's. ``apart`` are the tables that
-    have other rows of the table to learn from, and are never linked. ``parallel`` links may exist
+    hold additional rows of the main table, and are never linked. ``parallel`` links may exist
     beside that of another column to the same key, which they map to. The user has ``denied`` some
     possible links, and ``unlinked`` some columns. ``tenants`` maps a key to the column of its table
     within which it is unique.
@@ -88,18 +88,18 @@ class Links:
     tenants: dict[ColumnName, str] = field(default_factory=dict)
 
     def whole_key(self, table: str, name: str) -> tuple[str, ...]:
-        """A key's column, after that of its tenant if it has one."""
+        """Returns a key's columns, starting with its tenant column if it has one."""
         return (self.tenants[table, name], name) if (table, name) in self.tenants else (name,)
 
     def same_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
-        """The column and all that a chain of links connects with it, sorted."""
+        """Returns ``column`` and all columns transitively linked to it, sorted."""
         ends, reached = [pair for link in self.certain for pair in _both_ways(link)], {column}
         while more := {b for a, b in ends if a in reached} - reached:
             reached |= more
         return tuple(sorted(reached))
 
     def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
-        """Like ``between``, for the links that the user named."""
+        """Returns the column pairs that ``--link`` connects between two tables."""
         return Links(self.named).between(table, other)
 
     def columns(self) -> set[ColumnName]:
@@ -107,12 +107,12 @@ class Links:
         return {end for link in self.certain for end in (link.source, link.target)}
 
     def between(self, table: str, other: str) -> list[tuple[str, str]]:
-        """The pairs of a column of ``table`` and a column of ``other`` that are linked."""
+        """Returns the linked column pairs between ``table`` and ``other``."""
         ends = [pair for link in self.certain for pair in _both_ways(link)]
         return list(dict.fromkeys((a[1], b[1]) for a, b in ends if (a[0], b[0]) == (table, other)))
 
     def reachable(self, table: str) -> set[str]:
-        """The tables that a chain of links connects with this one, and the table itself."""
+        """Returns ``table`` and all tables transitively linked to it."""
         reached = {table}
         while more := {n for k in self.certain if k.tables & reached for n in k.tables} - reached:
             reached |= more
@@ -146,7 +146,7 @@ class _Key:
 
     @cached_property
     def is_primary(self) -> bool:
-        """Whether it names what its table is about; versions of a row may repeat it."""
+        """Whether the column identifies its table's entities. Row versions may share it."""
         if self.stems & table_stems(self.table.name):
             return True
         return is_row_id(self.column) and (
@@ -161,7 +161,7 @@ class _Key:
 
     @cached_property
     def is_serial(self) -> bool:
-        """Whether it numbers the rows from so high a start that no count would match it."""
+        """Whether the column is a row id that starts too high to be mistaken for a count."""
         if self.column.dtype != "int" or not is_row_id(self.column):
             return False
         return bool(pc.min(self.values).as_py() > len(self.values) >= _MANY_VALUES)
@@ -189,7 +189,7 @@ class _Key:
 
     @cached_property
     def is_distinctive(self) -> bool:
-        """Whether another column would not have these values by chance."""
+        """Whether the values are unlikely to occur in another column by chance."""
         if len(self.values) < _ENOUGH_VALUES:
             return False
         if self.column.dtype == "str":
@@ -198,11 +198,11 @@ class _Key:
         return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _SPARSE)
 
     def share_in(self, other: _Key) -> float:
-        """About which share of its distinct values the other column has."""
+        """Estimates the fraction of this column's distinct values that occur in ``other``."""
         return sum(text in other.texts for text in self.some_texts) / len(self.some_texts)
 
     def spans(self, other: _Key) -> bool:
-        """Whether its many numbers all are the other's, from about the first to about the last.
+        """Checks whether this column's integers all occur in ``other`` and span its range.
 
         A foreign key that is mostly empty has few of the keys, but from their whole range.
         """
@@ -212,13 +212,13 @@ class _Key:
         return bool(ours >= _NEARLY_ALL * theirs) and self.share_in(other) == 1
 
     def overlap(self, other: _Key) -> float:
-        """The share of the values of the column with fewer of them that both have."""
+        """Estimates the fraction of the smaller column's values that both columns contain."""
         few, many = sorted((self, other), key=lambda key: len(key.values))
         return few.share_in(many)
 
 
 def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidance) -> Links:
-    """The links that the user named, and those that the data proves or suggests.
+    """Returns the links that the user specified and the links inferred from the data.
 
     Asks about a possible link if it would connect a table that is otherwise unused. Raises
     BadInput if the columns of a named link have no values in common.
@@ -232,14 +232,16 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
         if not keys[source].texts & keys[target].texts:
             raise BadInput(
                 _mismatch(keys[source], keys[target]),
-                "Name columns that have the same keys with --link, or correct the files.",
+                "Pass columns with matching keys to --link, or correct the files.",
             )
         links.certain.append(Link(source, target))
     links.named = [*links.certain]
     main = next(table for table in tables if table.name == predicted[0])
-    wanted = {main.name, *(name for link in links.named for name in link.tables)}
+    required_tables = {main.name, *(name for link in links.named for name in link.tables)}
     links.apart = {
-        t.name for t in tables if t.name not in wanted and has_other_rows(t, main, predicted[1])
+        t.name
+        for t in tables
+        if t.name not in required_tables and has_other_rows(t, main, predicted[1])
     }
     decided = {predicted, *guidance.unlinked}
     candidates = [
@@ -247,11 +249,13 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
         for key in keys.values()
         if key.name not in decided and key.column.distinct > 1 and key.table.name not in links.apart
     ]
-    named = {source for source, _ in guidance.links}
-    _link_by_names([key for key in candidates if key.name not in named], links)
+    explicit_sources = {source for source, _ in guidance.links}
+    _link_by_names([key for key in candidates if key.name not in explicit_sources], links)
     _link_by_values(candidates, links, predicted)
-    false = [k for k in links.certain if k not in links.named and _is_contradicted(k, links, keys)]
-    links.certain = [link for link in links.certain if link not in false]
+    contradicted = [
+        k for k in links.certain if k not in links.named and _is_contradicted(k, links, keys)
+    ]
+    links.certain = [link for link in links.certain if link not in contradicted]
     for other in tables:
         if other.name not in links.reachable(main.name):
             _link_by_shared_key(main, other, candidates, links)
@@ -280,7 +284,7 @@ def _question(link: Link) -> str:
 
 
 def _parallel_links(keys: Sequence[_Key], links: Links) -> dict[Link, str]:
-    """Columns with the keys that a linked column of their table has, as origin has those of dest.
+    """Finds additional columns that refer to a linked key, such as origin next to dest.
 
     With only a few different values, such a column is not linked on its own evidence.
     """
@@ -299,7 +303,7 @@ def _parallel_links(keys: Sequence[_Key], links: Links) -> dict[Link, str]:
 
 
 def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
-    """Links columns of the same name that identify the other table's rows, but not one by one.
+    """Links same-named columns that form the other table's composite key.
 
     A price list has a row for each outlet and line, and the weather one for each origin and time.
     """
@@ -331,7 +335,7 @@ def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: 
 
 
 def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
-    """Links a column of both tables that, with those already linked, identifies the other's rows.
+    """Adds the link that completes a partly linked composite key.
 
     A customer number may only be unique within a company, whose column is not named like a key.
     """
@@ -499,7 +503,7 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
 
 
 def _is_one_table(a: _Key, b: _Key, predicted: ColumnName) -> bool:
-    """Whether more than their length shows that two tables with the same ids have the same rows."""
+    """Checks whether two tables with the same ids describe the same rows."""
     if stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
         return True
     ends = pc.min_max(a.values).as_py()
@@ -556,20 +560,20 @@ def _credibility(a: _Key, b: _Key, links: Links) -> tuple[bool, ...]:
 
 def _siblings(links: Sequence[Link], keys: dict[ColumnName, _Key]) -> Iterator[Link]:
     """Links between columns that refer to the same key, whatever they are called."""
-    known = {pair for link in links for pair in _both_ways(link)}
+    linked_pairs = {pair for link in links for pair in _both_ways(link)}
     for a, b in itertools.combinations(list(links), 2):
-        is_new = a.source[0] != b.source[0] and (a.source, b.source) not in known
+        is_new = a.source[0] != b.source[0] and (a.source, b.source) not in linked_pairs
         if a.target == b.target and is_new and keys[a.source].overlap(keys[b.source]):
-            known |= {(a.source, b.source), (b.source, a.source)}
+            linked_pairs |= {(a.source, b.source), (b.source, a.source)}
             yield Link(a.source, b.source)
 
 
 def with_key_types(
     tables: Sequence[Table], links: Links, key: Sequence[ColumnName], predicted: ColumnName
 ) -> tuple[list[Table], dict[str, str]]:
-    """The tables with keys written as 3.0 as integers, and with one type at both ends of a link.
+    """Casts float keys such as 3.0 to integers, and gives linked columns the same type.
 
-    Also returns what was changed in those tables whose files would not load as they are.
+    Returns the tables, and a description of the change for each table whose files need converting.
     """
     keys = {*links.columns(), *key}
     columns = {

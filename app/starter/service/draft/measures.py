@@ -24,9 +24,9 @@ def is_number(column: Column) -> bool:
 
 
 def numbers(column: Column, largest: float = LARGEST_NUMBER) -> Floats:
-    """The values as floats, NaN where missing. Texts become codes, and lists their lengths.
+    """Converts a column to floats: nulls to NaN, strings to codes and lists to lengths.
 
-    Sizes from ``largest`` on count as missing, because statistics of them would overflow.
+    Magnitudes of ``largest`` or more become NaN, because statistics on them would overflow.
     """
     values = column.values
     if column.dtype == "str":
@@ -40,7 +40,7 @@ def numbers(column: Column, largest: float = LARGEST_NUMBER) -> Floats:
 
 
 def take(column: Column, rows: Ints) -> Column:
-    """The values at these row numbers; -1 gives null."""
+    """Returns a column's values at the given row indices. An index of -1 gives null."""
     return replace(column, values=column.values.take(pa.array(rows, mask=rows < 0)))
 
 
@@ -48,9 +48,9 @@ def group_codes(columns: Sequence[pa.Array]) -> Ints:
     """Numbers the distinct combinations of values from 0; -1 for rows with a null."""
     codes = _codes(columns[0])
     for values in columns[1:]:
-        more = _codes(values)
-        pairs = codes * (more.max(initial=0) + 1) + more
-        codes = _codes(pa.array(pairs, mask=(codes < 0) | (more < 0)))
+        next_codes = _codes(values)
+        pairs = codes * (next_codes.max(initial=0) + 1) + next_codes
+        codes = _codes(pa.array(pairs, mask=(codes < 0) | (next_codes < 0)))
     return codes
 
 
@@ -61,7 +61,7 @@ def _codes(values: pa.Array) -> Ints:
 
 
 def key_codes(table: Table, names: Sequence[str]) -> Ints:
-    """The ``group_codes`` of some columns of a table."""
+    """Returns the ``group_codes`` for the named columns."""
     return group_codes([table.columns[name].values for name in names])
 
 
@@ -98,14 +98,14 @@ def is_unique(table: Table, names: Sequence[str]) -> bool:
 
 
 def shared_codes(left: Sequence[Column], right: Sequence[Column]) -> tuple[Ints, Ints]:
-    """The ``group_codes`` of two tables' keys, such that equal keys have equal codes."""
+    """Encodes two tables' keys so that equal keys have equal group codes."""
     pairs = zip(left, right, strict=True)
     codes = group_codes([pa.concat_arrays([a.values, b.values]) for a, b in pairs])
     return codes[: len(left[0].values)], codes[len(left[0].values) :]
 
 
 def matching_rows(left: Sequence[Column], right: Sequence[Column]) -> Ints:
-    """For each row on the left, the number of a row on the right with its key, or -1."""
+    """Returns the index of a matching right row for each left row, or -1."""
     ours, theirs = shared_codes(left, right)
     rows = np.full(max(count_groups(ours), count_groups(theirs)) + 1, -1)
     rows[theirs] = np.arange(len(theirs))
@@ -115,33 +115,33 @@ def matching_rows(left: Sequence[Column], right: Sequence[Column]) -> Ints:
 
 def group_means(codes: Ints, values: Floats) -> Floats:
     """The mean of each group's known values; NaN if it has none."""
-    known = (codes >= 0) & ~np.isnan(values)
+    is_valid = (codes >= 0) & ~np.isnan(values)
     size = count_groups(codes)
-    counts = np.bincount(codes[known], minlength=size)
-    sums = np.bincount(codes[known], values[known], minlength=size)
+    counts = np.bincount(codes[is_valid], minlength=size)
+    sums = np.bincount(codes[is_valid], values[is_valid], minlength=size)
     return np.asarray(sums / np.where(counts, counts, np.nan))
 
 
 def group_agreement(codes: Ints, values: Floats) -> float:
-    """How alike the rows of a group are: 1 if they are equal, about 0 if no more than any rows.
+    """Measures similarity within groups: 1 for equal values, about 0 at chance level.
 
     This is one minus the ratio of the variance within groups to the total variance. ``values``
     may have several columns.
     """
     within = total = 0.0
     for column in values.reshape(len(values), -1).T:
-        known = (codes >= 0) & ~np.isnan(column)
-        freedom = int(known.sum()) - np.count_nonzero(np.bincount(codes[known]))
+        is_valid = (codes >= 0) & ~np.isnan(column)
+        freedom = int(is_valid.sum()) - np.count_nonzero(np.bincount(codes[is_valid]))
         if freedom > 0:
-            deviations = column[known] - group_means(codes, column)[codes[known]]
+            deviations = column[is_valid] - group_means(codes, column)[codes[is_valid]]
             within += float((deviations**2).sum()) / freedom
-            total += float(column[known].var(ddof=1))
+            total += float(column[is_valid].var(ddof=1))
     return 1 - within / total if total else 0.0
 
 
 def correlation(a: Floats, b: Floats) -> float:
-    """The correlation in the rows where both are known; 0 if one of them does not vary."""
-    known = ~(np.isnan(a) | np.isnan(b))
-    if known.sum() < 3 or not (np.ptp(a[known]) and np.ptp(b[known])):
+    """Returns the Pearson correlation, ignoring NaN, or 0 if either input is constant."""
+    is_valid = ~(np.isnan(a) | np.isnan(b))
+    if is_valid.sum() < 3 or not (np.ptp(a[is_valid]) and np.ptp(b[is_valid])):
         return 0.0
-    return float(np.corrcoef(a[known], b[known])[0, 1])
+    return float(np.corrcoef(a[is_valid], b[is_valid])[0, 1])

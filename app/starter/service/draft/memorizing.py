@@ -32,10 +32,10 @@ _MOST_INPUTS, _MOST_CLASSES = 40, 3
 _MOST_CANDIDATES, _MOST_KEY_COLUMNS = 3, 5
 _FEWEST_GROUPS, _BLOCKS, _FOLDS = 20, 30, 3
 _CATEGORY_ROWS, _SUBJECT_ROWS = 5, 30
-"""The fewest rows of an average category, and the most of an average subject."""
+"""The minimum average rows per category, and the maximum average rows per subject."""
 _ALIKE, _KNOWN, _LARGEST_GROUP = 0.1, 0.98, 0.2
 _NEWEST = 0.3
-"""The share of rows that validate and test a model when rows are split by time."""
+"""The fraction of rows used for validation and testing in a time-based split."""
 _GAP, _ERROR_RATIO, _STANDARD_ERRORS = 0.05, 1.15, 2.5
 
 
@@ -62,7 +62,7 @@ def find_memorized(
     by: Sequence[str],
     time: str,
 ) -> Memorized | None:
-    """The groups that most inflate the score of a random split ``by`` columns, or else by time.
+    """Finds the row groups that most inflate the planned split's score.
 
     Groups are made of the ``candidates`` columns. Clear subjects come first.
     """
@@ -117,7 +117,7 @@ def _codes(key: Sequence[Column]) -> Ints:
 
 
 def _likeness(codes: Ints, targets: Floats) -> float:
-    """A lower bound of how alike the outcomes in a group are; -1 if few rows repeat a key."""
+    """Returns a lower bound on outcome agreement within groups, or -1 if few keys repeat."""
     repeats = len(codes) - count_groups(codes)
     if repeats < max(_FEWEST_GROUPS, 0.05 * len(codes)):
         return -1.0
@@ -126,7 +126,7 @@ def _likeness(codes: Ints, targets: Floats) -> float:
 
 
 def _keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
-    """The few sets of columns whose groups are most worth a trial."""
+    """Returns the most promising column sets to test for memorization."""
     likeness = {column.name: _likeness(_codes([column]), targets) for column in columns}
     ranked = [column for column in columns if likeness[column.name] > -1]
     ranked = sorted(ranked, key=lambda column: -likeness[column.name])[:_MOST_INPUTS]
@@ -158,7 +158,7 @@ def _combined(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column
 
 
 def _may_group(key: Sequence[Column], columns: Sequence[Column]) -> bool:
-    """Whether groups are many and small or in blocks, unlike those of an ordinary category."""
+    """Checks whether a key's groups look like subjects rather than ordinary categories."""
     codes = _codes(key)
     sizes = np.bincount(codes)
     if len(sizes) < _FEWEST_GROUPS or sizes.max() > _LARGEST_GROUP * len(codes):
@@ -196,7 +196,7 @@ def _is_subject(
         return bool(is_rare and (is_shared or _is_in_blocks(codes)))
     if is_shared or len(codes) < _CATEGORY_ROWS * count_groups(codes):
         return True
-    # A text may as well be a category, such as a country, by which the file is sorted.
+    # A string could also be a category, such as a country, by which the file is sorted.
     is_code = key[0].dtype != "str" and is_arbitrary(key[0], targets[:, 0])
     return is_code and _is_repeated(key, columns)
 
@@ -211,11 +211,11 @@ class _Trial:
     is_newest: Mask | None
 
     def scores(self, groups: Ints) -> tuple[float, float] | None:
-        """The scores as planned and with the groups held out; None unless they clearly differ."""
+        """Returns the planned and group-holdout scores, or None if they are similar."""
         random = np.random.default_rng(0)
         groups = random.permutation(count_groups(groups))[groups]
-        enough = max(_BLOCKS, count_groups(groups) * _FITTED_ROWS // len(groups))
-        rows = np.flatnonzero(groups < enough)
+        max_groups = max(_BLOCKS, count_groups(groups) * _FITTED_ROWS // len(groups))
+        rows = np.flatnonzero(groups < max_groups)
         rows = np.sort(random.permutation(rows)[: 2 * _FITTED_ROWS])
         is_tested = np.ones(len(rows), bool) if self.is_newest is None else self.is_newest[rows]
         is_fitted = is_tested if self.is_newest is None else ~is_tested

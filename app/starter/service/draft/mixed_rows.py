@@ -1,4 +1,4 @@
-"""Points out linked rows that may not belong: of another kind of owner, outdated or deleted."""
+"""Warns about linked rows that are outdated, deleted or belong to a different owner type."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def mixed_row_notes(
 def _polymorphic_notes(
     table: Table, keys: Sequence[str], other: Table, other_key: str
 ) -> Iterator[str]:
-    """A warning if a column such as owner_type says which table a key refers to."""
+    """Warns about a polymorphic key, whose target depends on a type column."""
     key, targets = keys[-1], {stem(other_key)} - {""} or table_stems(other.name)
     if stem(key) in {"", *targets, *table_stems(table.name)}:
         return
@@ -58,12 +58,12 @@ def _polymorphic_notes(
                 f"Check: {table.name}.{key} is linked to {other.name}.{other_key} "
                 f"whatever its {name} is "
                 f"({listed(types)}). If that says which table the id belongs to, unrelated rows "
-                f"are matched: empty {key} in the rows of the other types, and run init again."
+                f"are matched: clear {key} in the rows of the other types, and run init again."
             )
 
 
 def _stale_row_notes(table: Table, keys: Sequence[str]) -> Iterator[str]:
-    """A warning if rows are aggregated although a column marks some as outdated or deleted."""
+    """Warns if aggregates include rows that are flagged as outdated or deleted."""
     if not set(keys) <= table.columns.keys() or is_unique(table, keys):
         return
     lists_entities = is_own_key(keys[-1], table.name)

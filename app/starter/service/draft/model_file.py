@@ -62,7 +62,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
 
 
 def _argument(name: str, value: str) -> str:
-    """An argument in a line of its own, or in several if it is long."""
+    """Formats a keyword argument on one line, or on several if it is long."""
     if len(name) + len(value) < WIDTH or not value.endswith(")"):
         return f"    {name}={value},\n"
     call, _, inside = value[:-1].partition("(")
@@ -85,7 +85,7 @@ def _comment(assumptions: Sequence[str]) -> str:
 
 
 def _moments(choices: Choices) -> str:
-    """Where training, validation and test begin, where the test ends, and the gap between them."""
+    """Returns the source of the constants for the split's boundaries and gap."""
     periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
     try:
         moments = {n: _EPOCH + timedelta(microseconds=at) for n, at in asdict(periods).items()}
@@ -93,7 +93,7 @@ def _moments(choices: Choices) -> str:
         raise BadInput(
             f"{choices.time} of {choices.main.name} has placeholders such as 0001-01-01 or "
             "9999-12-31, so its rows cannot be split by time",
-            "Empty those cells, or name another column with --time.",
+            "Clear those cells, or choose another column with --time.",
         ) from None
     lines = [
         f'{name.upper()} = datetime.fromisoformat("{at.isoformat()}")'
