@@ -204,7 +204,7 @@ class JoinedView:
                 state.settle(state.newest + 1)
                 head = state.pack_head()
             cells = Found(self._version, tail, (head,), _HEADS)
-            entry = self._entries[key] = self._reader.opened(cells, time)
+            entry = self._entries[key] = self._reader.decode(cells, time)
         return self._reader.values(entry, time)
 
 

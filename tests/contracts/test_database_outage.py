@@ -23,7 +23,7 @@ def test_changes_are_refused_until_the_database_is_back() -> None:
             assert len(reader.list(FAMILY)) == 1
             server.kill()
             for change in (lambda: writer.create(draft(2)), lambda: reader.list(FAMILY)):
-                with pytest.raises(Unavailable, match="does not answer"):
+                with pytest.raises(Unavailable, match="is not responding"):
                     change()
             server.start()
             writer.create(draft(2))

@@ -373,7 +373,7 @@ def test_a_copy_answers_without_the_disk_that_it_is_of(
     distant = CopiedStore(storage)
     copy = CopiedStore(tmp_path / "shared")
     assert not copy.refresh()
-    with pytest.raises(Unavailable, match="not copied"):
+    with pytest.raises(Unavailable, match="not been copied"):
         copy.read([(VIEW, b"a")], 10**9)
 
     shared = LmdbStore(tmp_path / "shared")

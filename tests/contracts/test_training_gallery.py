@@ -141,8 +141,8 @@ def test_versions_are_found_by_what_is_known_about_them(gallery: Gallery) -> Non
     [
         (having("acu", 1), "no version has 'acu'"),
         (Search(sort="table"), "cannot be sorted by table"),
-        (Search((Condition("auc", "==", 1),)), "does not compare"),
-        (Search(after=(FAMILY, 9)), "no page after"),
+        (Search((Condition("auc", "==", 1),)), "is not a comparison operator"),
+        (Search(after=(FAMILY, 9)), "no page found after"),
     ],
 )
 def test_a_search_that_cannot_be_is_refused(gallery: Gallery, search: Search, said: str) -> None:
@@ -164,7 +164,7 @@ def test_labels_can_be_changed(gallery: SqlGallery) -> None:
     assert [e.action for e in gallery.entries()] == ["create", "label", "label"]
     assert gallery.verify() == 3
     for name in ("owner", "two words"):
-        with pytest.raises(BadInput, match="cannot be the name of a label"):
+        with pytest.raises(BadInput, match="is not a valid label name"):
             gallery.label(FAMILY, 1, {name: "x"})
     with pytest.raises(NotFound):
         gallery.label(FAMILY, 2, {"team": "eta"})

@@ -45,7 +45,7 @@ def test_a_storage_keeps_backups(shop: Path, tondo: Tondo, bucket: str) -> None:
     assert tondo("backup", f"{bucket}/", "--keep", "1").code == 0
     gone = before.keys() - {file.base_name for file in stored.at("files").found()}
     assert len("only in the second") in {before[digest] for digest in gone}
-    assert "there is no backup in" in tondo("restore", second).err
+    assert "no backup found in" in tondo("restore", second).err
     shutil.rmtree(home)
     assert "nothing to back up" in tondo("backup", bucket).err
     assert not home.exists()

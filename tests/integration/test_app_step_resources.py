@@ -42,7 +42,7 @@ def test_a_step_runs_on_a_node_that_has_its_resources(tmp_path: Path) -> None:
     dataset = apart.run("prepare", needed, context, [])
     assert dataset.train.table == prepare(context).train.table
     assert counted().cpu > before.cpu
-    with pytest.raises(BadInput, match=r"asks for 1 CPU, 1 GPU \(H100\), which no node has"):
+    with pytest.raises(BadInput, match=r"requires 1 CPU, 1 GPU \(H100\), which no node has"):
         check_fit(
             flights_model(step_resources={"prepare": Resources(gpus=1, gpu_type="H100")}),
             nodes_of(ray),

@@ -128,7 +128,7 @@ def test_a_home_moves_to_servers_and_back(
     ran = tondo("transfer", "servers")
     assert ran.code == 0, ran.err
     assert told() == before
-    assert "there are no resources" in tondo("transfer", "servers").err
+    assert "no resources found" in tondo("transfer", "servers").err
     spine = ["--spine", "month-10.csv", "--time", "ordered_at", "--out", "scores.parquet"]
     assert tondo("models", "predict", "shop.returned:1", *spine).code == 0
     tondo("models", "label", "shop.returned", "team=zeta")

@@ -101,6 +101,6 @@ def test_a_stream_stays_in_its_log(environment: dict[str, str], tmp_path: Path) 
     embedded = Platform(load_settings(None, environment | {"TONDO_STREAM_LOG": "embedded"}))
     ingest_stream(embedded, TAPS, [write(tmp_path / "a.csv", 50)], False, lambda *_: None)
     moved = Platform(load_settings(None, environment))
-    with pytest.raises(Conflict, match="are in another log: embedded, not"):
+    with pytest.raises(Conflict, match="has its events in another log: embedded, not"):
         ingest_stream(moved, TAPS, [write(tmp_path / "b.csv", 60)], False, lambda *_: None)
     assert moved.lake().describe("lake.taps").rows == 50

@@ -139,7 +139,7 @@ def test_what_a_dead_writer_began_is_removed_a_day_later(database: Database) -> 
     clock.advance(2 * SECOND_US)
     published(store, THIRD)
     assert count(database, "cells") == 3
-    with pytest.raises(Conflict, match="given up"):
+    with pytest.raises(Conflict, match="was abandoned"):
         store._ledgers.change(
             VIEW, lambda ledger: ledger.with_complete_tail(FIRST, dead, 100, clock.now())
         )
@@ -241,7 +241,7 @@ def test_a_cell_that_is_too_large_is_refused_whole(database: Database) -> None:
     """What Cassandra cannot take is an error, and its version cannot be published."""
     store = CassandraStore(emptied(database), clock=SystemClock())
     published(store, FIRST)
-    with pytest.raises(Unavailable, match="cannot answer"):
+    with pytest.raises(Unavailable, match="request failed"):
         store.write_tail(SECOND, [(b"a", bytes(20_000_000))])
     with pytest.raises(NotFound):
         store.publish(SECOND)
@@ -332,14 +332,14 @@ def test_a_wrong_address_data_centre_and_keyspace_are_told(
         for _ in range(2):
             with pytest.raises(Unavailable) as caught:
                 store.read([(VIEW, b"a")], 0)
-            assert "data centre" in caught.value.hint
+            assert "data center" in caught.value.hint
     with pytest.raises(BadInput, match="keyspace"):
         Database(replace(good, keyspace="x; DROP"))
     for missing in (
         replace(good, user="u", password_file=str(tmp_path / "none")),
         replace(good, ca_file=str(tmp_path / "none")),
     ):
-        with pytest.raises(BadInput, match="cannot be read"):
+        with pytest.raises(BadInput, match=r"cannot( be)? read"):
             Database(missing)
 
 

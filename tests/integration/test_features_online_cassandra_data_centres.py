@@ -159,6 +159,6 @@ def test_a_data_centre_without_copies_is_refused(
 ) -> None:
     """A quorum of no copies would acknowledge everything and keep nothing."""
     begin(stores.at(EU, other_data_centres=()))
-    with pytest.raises(BadInput, match="has no copy in us-east") as told:
+    with pytest.raises(BadInput, match="has no replicas in us-east") as told:
         stores.at(US).versions(VIEW)
     assert "ALTER KEYSPACE" in told.value.hint

@@ -341,7 +341,7 @@ def test_a_guarded_redis_lets_its_users_in(tmp_path: Path) -> None:
         for url, file, hint in (
             (guarded.url, str(wrong), "password"),
             (guarded.bare_url, secret, "ssl_ca_certs"),
-            (guarded.url.replace("127.0.0.1", "localhost"), secret, "in the certificate"),
+            (guarded.url.replace("127.0.0.1", "localhost"), secret, "in the server's certificate"),
             (guarded.bare_url.replace("rediss:", "redis:"), secret, "rediss://"),
         ):
             with pytest.raises(Unavailable) as caught:

@@ -542,7 +542,7 @@ def test_google_gives_tokens_to_its_own_machines() -> None:
     [
         ({"auth": "amazon"}, "providers.server.auth must be aws, azure, google, not 'amazon'"),
         ({"auth": "aws"}, "the AWS region of 127.0.0.1 is unknown"),
-        ({"schema": "gemini", "api_version": "1"}, "api_version must be left out unless"),
+        ({"schema": "gemini", "api_version": "1"}, "api_version must be omitted unless"),
         ({"auth": "google", "secret": "env:SOME_KEY"}, "is not the key of a service account"),
     ],
 )

@@ -127,7 +127,7 @@ def test_clients_hear_of_a_model_that_thinks(
     sign: str, ends: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Long before its first token, so that no proxy hangs up; then no other target is asked."""
-    monkeypatch.setattr(dispatch, "SIGNS_S", 0.05)
+    monkeypatch.setattr(dispatch, "RELAY_AFTER_S", 0.05)
     schema, signs, events = SIGNS[sign]
     path, heard = PATHS[schema], asyncio.Event()
 

@@ -109,7 +109,7 @@ def test_a_stream_that_breaks_raises(
     sdk: Any = anthropic if surface == "messages" else openai
     seen: list[Any] = []
 
-    with pytest.raises(sdk.APIError, match="before the answer was complete"):
+    with pytest.raises(sdk.APIError, match="before the response was complete"):
         seen.extend(asks[surface](model, "cut", stream=True))
     assert "Half" in str(seen)
 

@@ -180,7 +180,7 @@ def test_what_retention_removed_is_not_found(
         assert len(overtaken.read(0, 0, 3)) == 3
         remove_before(admin, name, 6)  # three appends of which the third is cut: two events, a mark
         for log in (own, overtaken, new):
-            with pytest.raises(NotFound, match="Read from event 4 on"):
+            with pytest.raises(NotFound, match=r"Start reading at event 4\."):
                 log.read(0, 3, 2)
             assert [event.offset for event in log.read(0, 4, 9)] == [4, 5, 6, 7, 8, 9]
             assert [event.offset for event in log.read(0, 7, 1)] == [7]
@@ -275,7 +275,7 @@ def test_what_is_left_by_retention_is_erased(
             events = log.read(0, 4, 999)
             assert [event.offset for event in events] == list(range(4, 700))
             assert [event.offset for event in events if event.erased] == [6, 699]
-            with pytest.raises(NotFound, match="Read from event 4 on"):
+            with pytest.raises(NotFound, match=r"Start reading at event 4\."):
                 log.read(0, 3, 2)
             assert [log.read(0, n, 1)[0].offset for n in (4, 300, 511, 512, 699)] == [
                 4, 300, 511, 512, 699,

@@ -68,12 +68,12 @@ def test_what_was_trimmed_is_not_found(own: RedisLog, client: redis.Redis, name:
     """Retention takes events away from the front; all of them, and the count still goes on."""
     stream = f"{{{name}.0}}"
     client.xtrim(stream, minid="6-1", approximate=False)
-    with pytest.raises(NotFound, match="Read from event 6 on"):
+    with pytest.raises(NotFound, match=r"Start reading at event 6\."):
         own.read(0, 5, 2)
     assert [event.offset for event in own.read(0, 6, 9)] == [6, 7, 8, 9]
     assert own.offset_at(0, 0) == 6
     client.xtrim(stream, maxlen=0, approximate=False)
-    with pytest.raises(NotFound, match="Read from event 10 on"):
+    with pytest.raises(NotFound, match=r"Start reading at event 10\."):
         own.read(0, 9, 2)
     assert own.read(0, 10, 2) == []
     assert own.offset_at(0, 0) == own.end(0) == 10
@@ -123,7 +123,7 @@ def test_what_is_left_of_a_trimmed_log_is_erased(
     assert [(e.offset, e.erased) for e in own.read(0, 6, 9)] == [
         (6, True), (7, False), (8, False), (9, True),
     ]  # fmt: skip
-    with pytest.raises(NotFound, match="Read from event 6 on"):
+    with pytest.raises(NotFound, match=r"Start reading at event 6\."):
         own.read(0, 5, 2)
     assert own.append(0, numbered(10)) == 11
 

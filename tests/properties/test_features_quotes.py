@@ -71,7 +71,7 @@ def test_quotes_are_read_as_strict_csv_reads_them_or_reported(
         return
     assert "unexpected end" not in problem
     assert ("text follows a closing quote" in remarks) == bool(problem)
-    assert problem or rows == expected or "left out" in remarks
+    assert problem or rows == expected or "skipped" in remarks
     assert read(text)[1].count("quote") == remarks.count("quote")
 
 

@@ -34,7 +34,7 @@ def test_a_deployed_model_keeps_its_features(
     before = [explained(platform, body) for body in bodies[:20]]
     old = platform.api.describe(VIEW)["fingerprint"]
     told = platform.tondo("plan", str(changed))
-    assert "keeps using the old meaning, which is updated until" in " ".join(told.split())
+    assert "keeps using the old definition, which is updated until" in " ".join(told.split())
     platform.tondo("apply", str(changed), "--yes")
     done = platform.data("features", "materialize", VIEW)
     now = platform.api.describe(VIEW)["fingerprint"]

@@ -46,7 +46,7 @@ def test_a_prediction_is_found_by_its_id(
     (row,) = assert_eventually(
         lambda: platform.api.logs(ids["request"]), 90, "its prediction is logged"
     )
-    assert row["text"].startswith(f"{FAMILY}:{served} (champion) answered 0.")
+    assert row["text"].startswith(f"{FAMILY}:{served} (champion) predicted 0.")
     assert row["about"]["entities"] == bodies[0]["entities"]
 
 

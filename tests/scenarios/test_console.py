@@ -67,7 +67,7 @@ def test_a_new_version_is_promoted_paused_and_taken_back(
 def test_a_feature_is_found_and_followed_to_its_users(page: Page) -> None:
     """From words to a feature, to the column that it is made of, and on to a deployment."""
     page.get_by_role("link", name="Features").click()
-    page.get_by_label("Words").fill("customer buying")
+    page.get_by_label("Search terms").fill("customer buying")
     page.get_by_role("button", name="Find").click()
     page.get_by_role("link", name="buying:mean_amount_30d", exact=True).click()
     page.get_by_role("link", name="column orders.amount").click()
@@ -92,7 +92,7 @@ def test_an_answer_is_explained_and_computed_again(
     expect(page.get_by_role("main")).to_contain_text(
         f"customer_id: {bodies[0]['entities']['customer_id']}"
     )
-    page.get_by_role("link", name="Compute them again offline").click()
+    page.get_by_role("link", name="Recompute offline").click()
     expect(page.get_by_role("main")).to_contain_text("None differs.")
     assert page.get_by_text("same", exact=True).count() == FEATURES
 

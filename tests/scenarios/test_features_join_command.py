@@ -307,8 +307,8 @@ class Mistake:
 NAIVE = datetime(2025, 11, 2, tzinfo=UTC).replace(tzinfo=None)
 MISTAKES = {
     "no such feature": Mistake("no feature 'visitz'", "visits", refs="habits:visitz"),
-    "no such view": Mistake("no view 'habbits'", "habits", refs="habbits:*"),
-    "no such service": Mistake("no feature service 'advise'", "advice", refs="advise"),
+    "no such view": Mistake("view 'habbits' not found", "habits", refs="habbits:*"),
+    "no such service": Mistake("feature service 'advise' not found", "advice", refs="advise"),
     "no reference": Mistake("not a feature reference", "view:feature", refs="habits:,x"),
     "key of another type": Mistake("'shop'", "never cast", change="shop", value=["0"]),
     "float key": Mistake("'shop'", "whole number", change="shop", value=[0.5]),
@@ -329,7 +329,7 @@ MISTAKES = {
         "'one' is not int", "whole number", change="shop", value=["one"], suffix=".csv"
     ),
     "unknown output": Mistake("not a known file type", ".parquet", out="out.xlsx"),
-    "no folder": Mistake("no folder", "Create it", out="nowhere/out.parquet"),
+    "no folder": Mistake("folder not found", "Create it", out="nowhere/out.parquet"),
     "lists in text": Mistake("CSV cannot hold", ".parquet", refs="recent:*", out="out.csv"),
     "nothing ingested": Mistake("lake.never", "features ingest", refs="unseen:*"),
 }  # fmt: skip
@@ -375,7 +375,7 @@ def test_a_missing_spine_is_told(shop: Shop, tmp_path: Path) -> None:
     """A path that leads nowhere is an error with a hint, not an empty answer."""
     done = shop.join(tmp_path / "no.parquet", tmp_path / "out.parquet", "advice")
     assert done.returncode in (1, 2)
-    assert "there is no file" in done.stderr
+    assert "no.parquet not found" in done.stderr
     assert list(tmp_path.iterdir()) == []
 
 

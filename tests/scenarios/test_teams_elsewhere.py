@@ -107,7 +107,7 @@ def test_rays_own_client_works_with_a_key(platform: Installation, tmp_path: Path
         job = {"entrypoint": "sleep 600", "submission_id": "long"}
         assert owner.post("/api/jobs/", json=job).status_code == 200
         refused_job = owner.post("/api/jobs/", json={**job, "submission_id": "longer"})
-        assert "1 of 1 trainings are running" in refused_job.json()["detail"]
+        assert "1 of 1 training runs are active" in refused_job.json()["detail"]
         assert viewer.post("/api/jobs/long/stop").status_code == 403
         assert owner.post("/api/jobs/long/stop").json() == {"stopped": True}
         platform.api.delete("Quota", "one-job")

@@ -79,7 +79,7 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
         buy(50)
         assert_eventually(lambda: has(400), RECOVERY_S, "the next worker goes on")
         buy(120, size="XL")
-        shows("alerts list", "100 messages in a row do not fit")
+        shows("alerts list", "100 messages in a row do not match")
         shows("status", "502 messages = 400 events + 0 tombstones + 102 dead letters")
         definitions.write_text(definitions.read_text().replace('"size": int, ', ""))
         platform.tondo("apply", str(tmp_path / "bazaar"), "--yes")

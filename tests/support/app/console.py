@@ -17,17 +17,17 @@ from tondo.training.gallery import Metric, ModelVersion
 
 HOSTILE = "<img src=x onerror=alert(1)>\"'{{7*7}}"
 PAGES = {
-    "": "2 things to look at",  # also that the platform is not running
+    "": "2 issues to review",  # also that the platform is not running
     "/deployments": "only 3 requests came",
     "/deployments/fraud": "Version 2 takes over from version 1",
     "/deployments/night": "of all columns",
     "/models": "shop.fraud:2",
     "/models?find=auc>0.75": "shop.fraud:2",
     "/models?find=nonsense": "nonsense",
-    "/models/shop.fraud:2": "Beside the champion",
+    "/models/shop.fraud:2": "Compared with the champion",
     "/models/shop.fraud:2?": "was never compared with shop.fraud:1",
     "/features": "2 features",
-    "/features?text=mean": "1 feature with these words",
+    "/features?text=mean": "1 feature matching your search",
     "/features/spending": "Affected by a change",
     "/runs": "no rows",
     "/changes": "champion",
@@ -35,9 +35,9 @@ PAGES = {
     "/predictions": "?id=r1/1",
     "/predictions?model=shop.fraud": "level 2",
     "/predictions?id=nothing": "nothing",
-    "/metrics": "The charts begin",
+    "/metrics": "Charts appear",
     "/streams": "Silent",
-    "/streams/clicks": "for example from",
+    "/streams/clicks": "Example source",
     "/drift": "2 of 2",
     "/drift/watch": "0.400",
     "/drift/watch?segment=x": "Features and score",

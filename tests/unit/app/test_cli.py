@@ -172,7 +172,7 @@ def test_plan_apply_get_describe_delete(tondo: Tondo, shop: Path) -> None:
     ]
     assert tondo("apply", shop, "--yes").code == 0
     again = tondo("apply", shop)
-    assert (again.code, again.out) == (0, "nothing to do: everything is applied already\n")
+    assert (again.code, again.out) == (0, "nothing to do: everything is already applied\n")
 
 
 def test_resources_are_shown_and_deleted(tondo: Tondo, applied: Path) -> None:
@@ -297,8 +297,11 @@ def test_a_held_version_is_promoted_only_by_force(tondo: Tondo) -> None:
 @pytest.mark.parametrize(
     ("phase", "why"),
     [
-        ("Running", "the training of shop.fraud:1 has not ended, and its gates decide at the end"),
-        ("Failed", "held by its gates: the training ended before their decision was on record"),
+        ("Running", "the run of shop.fraud:1 has not finished, so its gates are still pending"),
+        (
+            "Failed",
+            "held by its gates: the training run ended before the gate results were recorded",
+        ),
     ],
 )
 def test_a_version_without_a_decision_is_promoted_only_by_force(

@@ -76,7 +76,7 @@ def test_nobody_there_is_told() -> None:
         ask_service(open_platform(), "/v1/x", {})
     with serving() as (platform, _):
         pass
-    with pytest.raises(Unavailable, match="does not answer"):
+    with pytest.raises(Unavailable, match="is not responding"):
         ask_service(platform, "/v1/x", {})
 
 

@@ -40,7 +40,7 @@ def test_an_empty_answer_is_an_error(answer: Any, schema: str) -> None:
     body = chat(stream=isinstance(answer, list))
     (got,), asked = exchange(answer, "chat/completions", body, schema=schema, retries=retries)
     assert (got.status, len(asked)) == (502, 2)
-    assert "answer is empty (after 2 attempts)" in got.json()["error"]["message"]
+    assert "response is empty (after 2 attempts)" in got.json()["error"]["message"]
 
 
 @pytest.mark.parametrize("stream", [False, True])

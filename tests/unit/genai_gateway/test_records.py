@@ -182,7 +182,7 @@ def test_no_record_is_lost_while_the_disk_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They wait, and once too many do, requests are refused until there is room again."""
-    monkeypatch.setattr(audit_module, "_MOST_WAITING", 3)
+    monkeypatch.setattr(audit_module, "_MAX_PENDING", 3)
     path, record = tmp_path / "audit.jsonl", recorded(chat())
     audit = AuditFile(path)
     audit.record(record)

@@ -63,7 +63,7 @@ def test_a_value_of_another_type_is_refused_never_cast(
 
 def test_a_naive_time_is_refused() -> None:
     """A time without offset names no point in time, and the error says so."""
-    with pytest.raises(BadInput, match="no offset"):
+    with pytest.raises(BadInput, match="no UTC offset"):
         parse_time("2013-11-02T17:05:00")
 
 
@@ -91,7 +91,7 @@ def test_a_missing_key_is_named_with_the_near_miss() -> None:
 
 def test_an_unknown_field_is_refused() -> None:
     """A field that the service does not know is refused, not ignored."""
-    with pytest.raises(BadInput, match="'color' is not known"):
+    with pytest.raises(BadInput, match=r"unknown .+ 'color'"):
         read_fields([field("carrier", "str")], {"carrier": "AA", "color": 1}, "entity key")
 
 

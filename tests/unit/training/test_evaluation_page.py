@@ -74,7 +74,7 @@ def test_every_kind_of_answer_has_its_own_part(
     named = np.array(["near", "far"])[(label > 2).astype(int)] if answer == "classes" else label
     page = page_of(numbers_of(learnt(tmp_path, relabelled(named), answer=answer)))
     assert [word for word in words if word not in page] == []
-    assert "When to act" not in page
+    assert "Decision thresholds" not in page
 
 
 def test_suspicious_features_and_periods_are_named(tmp_path: Path) -> None:

@@ -332,12 +332,12 @@ def test_a_champion_that_knows_all_test_rows_is_not_compared(tmp_path: Path) -> 
         replace(model, split=periods(0, 600, 900, 1_500)), champion, learned
     )
     assert (backtest.champion, type(backtest.decision)) == (None, Hold)
-    assert "has learned from all 600 test rows" in backtest.not_compared
+    assert "was trained on all 600 test rows" in backtest.not_compared
     imported = LearnedRows(START + MINUTE * 9_999, is_imported=True)
     assert isinstance(family.challenge(model, champion, imported).decision, Promote)
     weak = replace(model, rounds=1, parameters={"max_depth": 1})
     held = family.challenge(weak, champion, imported)
-    assert (held.champion, "may have learned" in held.decision.why) == (None, True)
+    assert (held.champion, "may have been trained" in held.decision.why) == (None, True)
 
 
 def test_a_refit_on_later_rows_is_recorded(tmp_path: Path) -> None:

@@ -178,7 +178,7 @@ def test_damaged_arrays_are_refused_or_harmless(
     [
         (network()[:-5], "truncated"),
         (network("os.system"), "not installed"),
-        (network(columns=9), "made for 9 columns"),
+        (network(columns=9), "expects 9 columns"),
         (network(hidden=[1 << 40]), "do not fit"),
         (network(hidden=[8, 8]), "do not fit"),
         (network(shell="rm"), "do not fit"),

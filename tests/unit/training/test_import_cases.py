@@ -78,7 +78,7 @@ def test_the_positive_class_is_found_by_name(classes: list[Any], label: Any, ind
         (["a", "b"], PROBABILITY, ClassOptions(positive="c"), "one of a, b"),
         (["a", "b"], Answer("classes", ("a", "c")), ClassOptions(), "--classes"),
         ([0, 1], Answer("classes", ("a", "c")), ClassOptions(classes=("a", "a")), "--classes"),
-        ([], Answer("value"), ClassOptions(positive="a"), "Leave out --positive-class"),
+        ([], Answer("value"), ClassOptions(positive="a"), "Remove --positive-class"),
     ],
 )
 def test_classes_are_not_guessed(
@@ -125,7 +125,11 @@ def test_functions_in_a_pipeline_get_integers_and_none(tmp_path: Path) -> None:
         (b"not a pickle", ["items"], "is damaged"),
         (LinearSVC().fit(OWN[["items"]], LATE), ["items"], "CalibratedClassifierCV"),
         (Ridge().fit(OWN[["items"]], LATE), ["items"], "answer='value'"),
-        (GaussianNB().fit(OWN[["items"]].set_axis(["town"], axis=1), LATE), ["town"], "texts like"),
+        (
+            GaussianNB().fit(OWN[["items"]].set_axis(["town"], axis=1), LATE),
+            ["town"],
+            "strings like",
+        ),
         (
             make_pipeline(OneHotEncoder(), GaussianNB())
             .set_params(onehotencoder__sparse_output=False)
@@ -181,7 +185,7 @@ class Calls:
     [
         (Calls(time.sleep, 600), "did not load within the time limit of 10 s"),
         (Calls(bytearray, 6 << 30), "needs more memory than the limit of 4.3 GB"),
-        (Calls(os._exit, 0), "ended the process that read it"),
+        (Calls(os._exit, 0), "terminated the process that was loading it"),
     ],
 )
 def test_reading_a_pickle_has_limits(
@@ -344,7 +348,7 @@ def test_a_one_vs_all_model_in_a_pipeline_is_not_called_damaged(tmp_path: Path) 
     assert np.abs(totals - 1).max() > 0.02
     case = case_of(model, tmp_path / "m.joblib", ["items"], "classes")
     case.rows["y"] = np.arange(len(FAMILY)) % 3
-    with pytest.raises(BadInput, match="does not answer with probabilities") as refused:
+    with pytest.raises(BadInput, match="does not return probabilities") as refused:
         imported(case, tmp_path)
     assert "objective multiclass" in refused.value.hint
 

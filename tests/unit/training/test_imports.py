@@ -71,9 +71,7 @@ def test_a_model_of_labels_returns_probabilities(tmp_path: Path) -> None:
     found = taken(tmp_path, tmp_path / "theirs.json", Expected(3, CLASSES)).predict(ROWS)
     assert found.shape == (200, 3)
     np.testing.assert_array_equal(found.argmax(axis=1), booster.predict(xgboost.DMatrix(ROWS)))
-    with pytest.raises(
-        DamagedData, match="returns 3 numbers for a row, but an answer of value has 1"
-    ):
+    with pytest.raises(DamagedData, match="returns 3 numbers for a row, but a value output has 1"):
         tried(tmp_path / "theirs.json", Expected(3, Answer("value")))
 
 
@@ -83,7 +81,7 @@ def test_codes_of_unknown_meaning_are_refused(tmp_path: Path) -> None:
     kinds = {"feature_types": ["q", "c"], "enable_categorical": True}
     trees = xgboost.train({}, xgboost.DMatrix(rows, label=PLACES == 1, **kinds), 2)
     trees.save_model(tmp_path / "theirs.ubj")
-    with pytest.raises(DamagedData, match="does not say what its codes mean"):
+    with pytest.raises(DamagedData, match="does not store the category names"):
         tried(tmp_path / "theirs.ubj", Expected(2))
 
 
@@ -108,5 +106,5 @@ def test_a_folder_of_mlflow_names_its_file(tmp_path: Path) -> None:
         file_in(folder, scratch)
     shutil.rmtree(folder)
     folder.mkdir()
-    with pytest.raises(BadInput, match="not one of MLflow"):
+    with pytest.raises(BadInput, match="not an MLflow model folder"):
         file_in(folder, scratch)

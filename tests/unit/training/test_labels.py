@@ -109,5 +109,5 @@ def test_an_objective_and_an_answer_that_differ_are_refused_when_defined() -> No
     """The message names both; an objective alone says what is learnt."""
     parameters = {"objective": "multi:softprob"}
     assert flights_model(parameters=parameters, metric="").answer_kind == "classes"
-    with pytest.raises(DefinitionError, match="multi:softprob learns classes, not probability"):
+    with pytest.raises(DefinitionError, match="multi:softprob predicts classes, not probability"):
         flights_model(parameters=parameters, answer="probability")

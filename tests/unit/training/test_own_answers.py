@@ -140,7 +140,7 @@ DEPENDENT: dict[str, tuple[Predict, str]] = {
     "codes": (lambda rows: (rows.x > 0.5).astype("category").cat.codes, "alone"),
     "counted": (lambda rows: 1 / rows.groupby("x").x.transform("size"), "repeated"),
     "filled": (lambda rows: rows.x.fillna(rows.x.mean()).fillna(0), "missing value"),
-    "random": (lambda rows: np.random.default_rng().random(len(rows)), "same rows again"),
+    "random": (lambda rows: np.random.default_rng().random(len(rows)), "again with the same rows"),
 }
 
 
@@ -195,6 +195,6 @@ def test_training_asks_a_class_in_its_own_process(tmp_path: Path) -> None:
     samples = package("Sorted").samples()
     expected = samples["leg__distance"].to_numpy() / 3_000
     np.testing.assert_allclose(scores_of(samples)[:, 1], expected)
-    for name, reason in (("Unnamed", "the columns a, b"), ("Dropping", "every row once")):
+    for name, reason in (("Unnamed", "the columns a, b"), ("Dropping", "one prediction per row")):
         with pytest.raises(BadInput, match=reason):
             package(name)

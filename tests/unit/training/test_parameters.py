@@ -18,9 +18,9 @@ from tondo.training.parameters import check_parameters
     ("parameters", "what", "hint"),
     [
         ({"max_dept": 3}, "does not use the parameter max_dept", "max_depth"),
-        ({"max_depth": 3, "eta": "fast"}, "refuses eta='fast'", ""),
+        ({"max_depth": 3, "eta": "fast"}, "rejects eta='fast'", ""),
         ({"n_estimators": 9}, "n_estimators", "rounds"),
-        ({"booster": "gblinear", "max_depth": 3}, "max_depth", "remove it"),
+        ({"booster": "gblinear", "max_depth": 3}, "max_depth", "Remove the parameter"),
     ],
 )
 def test_xgboost_names_the_wrong_parameter(
@@ -66,15 +66,15 @@ def test_a_project_with_a_misspelt_parameter_is_not_applied(shop: Path) -> None:
         ("lightgbm", {"num_leafs": 7}, "LightGBM has no parameter num_leafs"),
         pytest.param("lightgbm", {"num_leaves": 1}, "num_leaves", marks=pytest.mark.thorough),
         ("torch", {"hiden": [8]}, "no parameter 'hiden'"),
-        ("torch", {"hidden": [8, 0]}, "hidden=[8, 0] is not a list of whole numbers above 0"),
-        ("torch", {"batch_size": 0.5}, "batch_size=0.5 is not a whole number above 0"),
-        ("torch", {"learning_rate": "fast"}, "learning_rate='fast' is not a number from 0"),
+        ("torch", {"hidden": [8, 0]}, "hidden=[8, 0] is not a list of positive integers"),
+        ("torch", {"batch_size": 0.5}, "batch_size=0.5 is not a positive integer"),
+        ("torch", {"learning_rate": "fast"}, "learning_rate='fast' is not a non-negative number"),
         ("torch", {"items": "leg"}, "items='leg' is not a list of names"),
-        ("torch", {"vector": 8}, "only two towers have a vector"),
+        ("torch", {"vector": 8}, "the vector parameter requires a two-tower model"),
         (
             "torch",
             {"items": ["leg"], "objective": "reg:squarederror"},
-            "two towers cannot answer value",
+            "a two-tower model cannot predict value",
         ),
     ],
 )

@@ -100,7 +100,7 @@ def test_answers_that_are_no_numbers_are_refused(dataset: Dataset, tmp_path: Pat
 def test_classes_are_no_probabilities(dataset: Dataset, tmp_path: Path) -> None:
     """MLflow calls a classifier's ``predict``, which answers 0 or 1."""
     fitted = model_in(saved(tmp_path, "classes")[0], dataset)
-    with pytest.raises(BadInput, match="only ever answers 0 or 1"):
+    with pytest.raises(BadInput, match="only returns 0 or 1"):
         packaged(tmp_path, dataset, fitted)
 
 

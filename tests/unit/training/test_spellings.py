@@ -58,7 +58,9 @@ def test_the_printed_columns_give_the_answers_of_the_library(
     case.rows[name] = np.resize(values, len(case.rows))
     context, dataset, options = prepared(case, tmp_path)
     if fitted_on is None:
-        assert f"it reads {name}, but no value" in imported_model(model, dataset, options).remark
+        assert (
+            f"reads {name}, but no tested value" in imported_model(model, dataset, options).remark
+        )
         return
     with pytest.raises(BadInput, match="another spelling") as refused:
         imported_model(model, dataset, options)

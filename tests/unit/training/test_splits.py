@@ -93,7 +93,7 @@ def test_rows_that_teach_nothing_are_refused(label: list[float], what: str) -> N
     with pytest.raises(BadInput, match=what):
         check_rows(flights_model(100), spine)
     check_rows(flights_model(100), frame)
-    with pytest.raises(BadInput, match="the test period has no labelled rows"):
+    with pytest.raises(BadInput, match="the test period has no labeled rows"):
         check_rows(flights_model(100), frame.slice(0, 75))
 
 

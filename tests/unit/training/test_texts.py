@@ -99,7 +99,7 @@ def test_a_transformer_computes_as_its_library_does(tmp_path: Path, kind: str) -
 
 def test_a_model_that_cannot_start_says_what_to_write(tmp_path: Path) -> None:
     """No pretrained model, an empty folder, a column without text: each is named with a remedy."""
-    with pytest.raises(BadInput, match="which pretrained model") as caught:
+    with pytest.raises(BadInput, match="does not specify a pretrained model") as caught:
         check_parameters(flights_model(framework="text", parameters={}))
     assert "all-MiniLM-L6-v2" in caught.value.hint
     frame = frame_of(tmp_path)
@@ -107,7 +107,7 @@ def test_a_model_that_cannot_start_says_what_to_write(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match=r"has no tokenizer\.json"):
         make_dataset(empty, frame)
     columns, parameters = {"far": ref("leg:distance")}, {"pretrained": MINILM}
-    with pytest.raises(DefinitionError, match="'far' is not a text"):
+    with pytest.raises(DefinitionError, match="'far' is not a string"):
         make_dataset(
             flights_model(ROWS, framework="text", parameters=parameters, columns=columns), frame
         )

@@ -105,19 +105,19 @@ def test_searches_of_earlier_releases(job: TrainingJob, tmp_path: Path) -> None:
 
     about["search"][1] = "pbt"
     journal.write_bytes(orjson.dumps(about) + b"\n")
-    with pytest.raises(Conflict, match="this has changed: population based training"):
+    with pytest.raises(Conflict, match="these inputs changed: population based training"):
         searched(job, tmp_path, DEPTHS, trials=4, method="pbt")
 
 
 @pytest.mark.parametrize(
     ("text", "what"),
     [
-        ("max_depth=8..2", "has no numbers"),
+        ("max_depth=8..2", "is an empty range"),
         ("max_depth=2..x", "is not a range"),
-        ("eta=0..1:log", "no logarithm at 0"),
+        ("eta=0..1:log", "cannot start a log scale at 0"),
         ("eta=0.1..1:lgo", "is not a range"),
         ("eta=0.1..inf", "is not a range"),
-        ("rounds=0.5..9", "has fractions"),
+        ("rounds=0.5..9", "is not an integer range"),
         ("hidden=[1,2", "cannot read"),
     ],
 )

@@ -229,9 +229,12 @@ def test_a_page_can_be_opened_by_hand(provider: IdentityProvider) -> None:
     [
         ((404, {"detail": "no single sign-on here", "hint": "Use an API key."}), "sign-on here"),
         ((404, {}), "has no single sign-on"),
-        ((200, {}), "does not say how"),
-        ((200, {"issuer": 1, "clientId": 2, "scopes": 3}), "does not say how"),
-        ((500, {"issuer": "https://a.test", "clientId": "b", "scopes": "c"}), "does not say how"),
+        ((200, {}), "valid sign-on settings"),
+        ((200, {"issuer": 1, "clientId": 2, "scopes": 3}), "valid sign-on settings"),
+        (
+            (500, {"issuer": "https://a.test", "clientId": "b", "scopes": "c"}),
+            "valid sign-on settings",
+        ),
         ((200, {"issuer": "http://a.test", "clientId": "b", "scopes": "c"}), "not https"),
     ],
     ids=str,

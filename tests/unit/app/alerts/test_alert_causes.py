@@ -77,10 +77,10 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
     assert budgets(Counts(100_000, 100), Counts(1_000_000, 500)) == {}
     burning = budgets(Counts(98_000, 2_000), Counts(998_000, 2_000))
     assert burning.keys() == {"budget", "spent"}
-    assert "20 times as many as the promised 0.999 allows" in burning["budget"]
+    assert "20 times as many as the SLO of 0.999 allows" in burning["budget"]
     assert budgets(Counts(), Counts(998_000, 2_000)).keys() == {"spent"}, "after a quiet hour"
     assert budgets(Counts(1_000, 0, late=200), Counts(1_000)) == {
-        "late": "20% of 1,000 answers in the last hour took longer than the promised 50 ms"
+        "late": "20% of 1,000 responses in the last hour took longer than the SLO of 50 ms"
     }
 
 
@@ -250,7 +250,7 @@ def test_a_training_that_a_rule_cannot_start_alerts(bench: AlertBench) -> None:
     bench.put("Rule", "again", given=FAMILY, when="alert", then="retrain")
     failed = Condition("Acted", False, "Refused", f"{FAMILY}:1: no code", at=bench.clock.moment)
     bench.catalog.set_status("Rule", "again", Status(1, "Watching", (failed,)))
-    assert bench.tick()["training"].text.endswith(f"a training of {FAMILY}: no code")
+    assert bench.tick()["training"].text.endswith(f"start training {FAMILY}: no code")
 
 
 def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench) -> None:
@@ -368,7 +368,7 @@ def test_a_served_check_that_fails_backs_off_and_is_reported(tondo: Any, applied
             clock.advance(MINUTE)
     assert starts == [0, 2, 6]
     assert [each.why for each in skew_alerts(platform)] == [
-        "the daily check keeps ending without a result"
+        "the daily check keeps exiting without a result"
     ]
     keep_check(platform.home, platform.clock, "fraud", 0, 0)
     assert list(skew_alerts(platform)) == [Unknown("FeatureService/fraud")]
@@ -396,7 +396,7 @@ def test_not_checked_is_never_shown_as_all_clear(steady: AlertBench, monkeypatch
     assert shown() == [f"{CHECKS}: could not check free disk space: it timed out"]
     assert shown(is_operator=False) == [
         f"{CHECKS}: some checks have no result, so alerts may be missing",
-        "Platform/online-store: the online store does not answer, so predictions lack features",
+        "Platform/online-store: the online store is not responding, so predictions lack features",
     ]
 
 

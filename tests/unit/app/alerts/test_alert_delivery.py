@@ -165,8 +165,8 @@ def test_nothing_is_lost_while_the_file_is_missing(on_call):
 @pytest.mark.parametrize(
     ("line", "error"),
     [
-        ("hooks.example.com/secret", "is not the address"),
-        ("http://127.0.0.1:secret/", "is not the address"),
+        ("hooks.example.com/secret", "is not a valid alert receiver"),
+        ("http://127.0.0.1:secret/", "is not a valid alert receiver"),
         ("pagerduty+URL/secret", "needs routing_key="),
         ("mail+smtp://ann:secret@127.0.0.1?to=a@example.com", "needs from="),
     ],

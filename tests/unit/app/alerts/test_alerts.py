@@ -86,7 +86,7 @@ def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) 
     bench.alerting()
     bench.alerting.delivery.wait()
     (row,) = list_alerts(bench.platform.home, bench.platform.clock)
-    assert row["delivery"] == "to be repeated: webhook: it answered with status 500"
+    assert row["delivery"] == "will retry: webhook: responded with status 500"
     silence = Silence(2 * SECOND, "a holiday", "ann")
     AlertBook(bench.platform.home.alerts).silence("Monitor/watch", silence)
     (row,) = list_alerts(bench.platform.home, bench.platform.clock)
@@ -173,7 +173,7 @@ def test_what_nobody_heard_of_is_told_when_it_returns(tmp_path: Path) -> None:
 def test_alerts_from_the_command_line(tondo: Any, applied: Path, webhook: Webhook) -> None:
     """They are listed and silenced without a webhook, and a test says whether one answers."""
     assert "is not running" in tondo("alerts", "list").out
-    assert "is silent until" in tondo("alerts", "silence", "Deployment/fraud", "--for", "2h").out
+    assert "is silenced until" in tondo("alerts", "silence", "Deployment/fraud", "--for", "2h").out
     assert tondo("alerts", "silence", "Deployment/fruad", "--for", "2h").code == 1
     assert "alerts.webhook_url" in tondo("alerts", "test").err
 
@@ -221,7 +221,7 @@ def test_tools_for_people_on_call_get_what_they_read(tmp_path: Path, webhook: We
     assert (opened["startsAt"], closed["endsAt"]) == (ALERT["since"], ENDED)
     assert opened["endsAt"] > ENDED
     webhook.status = 403
-    assert _sent(tmp_path, webhook.url).startswith("http 127.0.0.1: it answered with status 403")
+    assert _sent(tmp_path, webhook.url).startswith("http 127.0.0.1: responded with status 403")
 
 
 def test_a_mailbox_gets_one_thread(tmp_path: Path) -> None:
@@ -241,5 +241,5 @@ def test_a_mailbox_gets_one_thread(tmp_path: Path) -> None:
 )
 def test_an_address_that_is_no_receiver_is_refused(tmp_path: Path, address: str) -> None:
     """The message has the line, and no secret of it."""
-    with pytest.raises(SettingsError, match="line 3 is not the address"):
+    with pytest.raises(SettingsError, match="line 3 is not a valid alert receiver"):
         _sent(tmp_path, address)

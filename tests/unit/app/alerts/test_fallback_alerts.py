@@ -51,7 +51,7 @@ def test_the_alert_lasts_until_the_model_answers_again(bench: AlertBench, replic
     assert ask(replica, 9) == 9
     assert bench.tick(ROUND) == {}
     ask(replica, 1)
-    assert "10 of the last 10 answers" in bench.tick(ROUND)["fallback"].text
+    assert "10 of the last 10 requests" in bench.tick(ROUND)["fallback"].text
     assert bench.tick(ROUND).keys() == {"fallback"}
     bench.restart()
     assert bench.tick(ROUND).keys() == {"fallback"}

@@ -70,7 +70,7 @@ def test_each_outage_has_its_alert(stopped: Stopped, found: list[str]) -> None:
 def test_a_part_of_the_platform_can_be_silenced(tondo: Any) -> None:
     """As its alert calls it, although it is no resource."""
     said = tondo("alerts", "silence", "Platform/online-store", "--for", "1h", "--reason", "moving")
-    assert (said.code, "Platform/online-store is silent until" in said.out) == (0, True), said.err
+    assert (said.code, "Platform/online-store is silenced until" in said.out) == (0, True), said.err
     (change,) = tondo("audit", "-o", "json").data
     assert (change["subject"], change["reason"]) == ("Platform/online-store", "moving")
     assert tondo("alerts", "silence", "Platform/other", "--for", "1h").code != 0
@@ -111,9 +111,9 @@ def test_a_front_door_that_has_closed_is_an_outage() -> None:
     with answering(lambda *about: (200, b"ok")) as url:
         place.http = url
         assert outages._door() == ""
-    assert outages._door().startswith(f"{url} does not answer: ")
+    assert outages._door().startswith(f"{url} is not responding: ")
     platform.clock.advance(5 * MINUTE)
-    assert "does not answer" in Outages(platform, None)._door(), "after a restart of control"
+    assert "is not responding" in Outages(platform, None)._door(), "after a restart"
     place.http = ""
     assert outages._door() == ""
 

@@ -76,7 +76,8 @@ def test_an_agent_has_the_rights_of_its_key(url: str) -> None:
     assert "needs the owner role" in refused
     assert 'Model "garden.weeds" not found' in hidden
     assert "famly" in wrong
-    assert "there is no tool" in unknown
+    assert unknown.startswith("tool '")
+    assert "' not found" in unknown
     assert "spending" not in near, "a hint could name what others have"
 
 

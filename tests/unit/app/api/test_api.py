@@ -252,7 +252,7 @@ def test_nobody_changes_what_is_of_others(client: TestClient, key: Key, platform
     assert (
         client.post("/api/v1/apply", json=everything, headers=key("owner", "shop"))
         .json()["detail"]
-        .startswith("the resources are all of project shop")
+        .startswith("project shop is listed in whole")
     )
     assert changes(platform, "Deployment/fraud")[-1]["action"] == "create"
 
@@ -409,7 +409,7 @@ def test_what_is_wrong_is_said(
     body = b"x" * (LARGEST_BODY + 1)
     assert client.post("/api/v1/plan", content=body, headers=header).status_code == 413
     with monkeypatch.context() as patch:
-        patch.setattr(entrance, "MOST_HELD", 50_000)
+        patch.setattr(entrance, "MAX_BUFFERED_BYTES", 50_000)
         crowded = client.post("/api/v1/plan", content=body[:60_000], headers=header)
         assert (crowded.status_code, "too many uploads" in crowded.text) == (503, True)
     assert client.post("/api/v1/plan", content=body[:60_000], headers=header).status_code == 400

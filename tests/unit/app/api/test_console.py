@@ -85,7 +85,7 @@ def test_strangers_are_asked_to_sign_in(browser: TestClient, platform: Platform)
     assert "API key" in browser.get(f"{HOME}/models").text
     assert browser.post(f"{HOME}/sign-in", data={"key": "guess"}).status_code == 401
     assert "Promote" not in browser.get(f"{HOME}/deployments/fraud").text
-    assert "look at" in sign_in(browser, platform, "owner", "shop")
+    assert "to review" in sign_in(browser, platform, "owner", "shop")
     platform.keys().revoke("owner-1")
     assert "API key" in browser.get(HOME).text
 
@@ -228,6 +228,6 @@ def test_drift_shows_expected_new_values_and_columns_without_psi(
     rows = re.findall("<tr>.*?</tr>", browser.get(f"{HOME}/drift/watch").text, re.DOTALL)
     header, *cells = (re.findall('class="number">(.*?)</t', row) for row in rows)
     city, blank = (dict(zip(header, each, strict=True)) for each in cells)
-    assert (city["PSI"], city["new"][:2], city["expected"][:2]) == ("0.020", "31", "27")
-    assert blank["PSI"] == blank["limit"] == blank["expected"] == "\N{EN DASH}"
+    assert (city["PSI"], city["New values"][:2], city["Expected"][:2]) == ("0.020", "31", "27")
+    assert blank["PSI"] == blank["Limit"] == blank["Expected"] == "\N{EN DASH}"
     assert "PSI" not in rows[2]

@@ -69,7 +69,7 @@ def test_an_altered_audit_is_found(platform: Platform, tondo: Tondo) -> None:
     assert checked.code == 1
     assert "the audit log ends after entry 7 of 8" in checked.out
     assert "the audit log was changed at line 1" in checked.out
-    assert "the audit was altered" in checked.err
+    assert "the audit log was altered" in checked.err
 
 
 def test_every_change_is_on_record_before_it_is_made(
@@ -120,7 +120,7 @@ def test_a_record_that_is_gone_is_missed(platform: Platform, tondo: Tondo) -> No
     record.write_bytes(b"".join(lines[:2]))
     assert problems() == {}
     record.write_bytes(lines[0])
-    assert problems() == {"control/changes.jsonl": "it is missing or truncated"}
+    assert problems() == {"control/changes.jsonl": "the log is missing or truncated"}
     record.write_bytes(b"".join([lines[0], *lines[2:]]))
     assert set(problems()) == {"control/changes.jsonl", "other changes"}
     record.unlink()

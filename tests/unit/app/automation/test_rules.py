@@ -280,9 +280,9 @@ def test_a_rule_keeps_within_its_limits(bench: Ruled) -> None:
         said.append(bench.look() or bench.why("Waited").partition(", but ")[2])
     assert said == [
         True,
-        "the last time was 0.0 h ago: cooling down for another 1.0 h",
+        "the last action was 0.0 h ago: cooling down for another 1.0 h",
         True,
-        "2 times in 1 d have used up the budget of 2",
+        "2 actions in 1 d have used up the budget of 2",
         True,
     ]
     bench.rule(when="version", then="retrain", cool_down=0, dry_run=True)

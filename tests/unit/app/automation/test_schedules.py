@@ -77,9 +77,9 @@ def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) ->
         ({"cron": "0 0 30 2 *"}, "not a cron expression"),
         ({"cron": "61 3 * * *"}, "Bad minute"),
         ({"cron": "0 3 * * *", "timezone": "Mars/Base"}, "not a time zone"),
-        ({}, "it never trains"),
+        ({}, "no trigger: set cron, new_data or upstream"),
         ({"view": "buying", "cron": "0 3 * * *"}, "either family"),
-        ({"family": "", "view": "buying"}, "it never materializes"),
+        ({"family": "", "view": "buying"}, "no trigger: set cron"),
         ({"family": "", "view": "buying", "new_data": True}, "need a family"),
         ({"upstream": [f"{FAMILY}@champion"]}, "upstream of itself"),
     ],
@@ -146,7 +146,7 @@ def test_a_schedule_trains_at_its_times_and_never_twice_at_once(world: World) ->
     assert asked.if_new
     assert asked.why == "Schedule/s: it was due at 2026-12-21T13:00:00Z"
     assert world.look(HOUR) == 1
-    assert "has not ended" in world.why()
+    assert "has not finished" in world.why()
     world.end()
     assert world.look(MINUTE) == 2
 
@@ -157,7 +157,7 @@ def test_missed_times_are_made_up_for_once_or_skipped(world: World, missed: str,
     world.schedule(cron="0 3 * * *", missed=missed)
     world.look()
     assert world.look(3 * DAY) == runs
-    assert "the time 2026-12-24T03:00:00Z was missed" in world.why()
+    assert "the run at 2026-12-24T03:00:00Z was missed" in world.why()
     assert world.catalog.get("Schedule", "s").status.detail["next"] == "2026-12-25T03:00:00Z"
     assert world.look(MINUTE) == runs
 
@@ -188,10 +188,10 @@ def test_a_project_without_quota_left_trains_later(world: World) -> None:
     world.schedule(cron="0 3 * * *")
     world.look()
     assert world.look(16 * HOUR) == 0
-    assert "0 of 0 trainings are running" in world.why()
+    assert "0 of 0 training runs are active" in world.why()
     world.catalog.write([Delete("Quota", "teams", 1)])
     assert world.look(HOUR) == 1
-    assert "the time 2026-12-22T03:00:00Z was missed" in world.asked[0].why
+    assert "the run at 2026-12-22T03:00:00Z was missed" in world.asked[0].why
 
 
 @pytest.mark.parametrize("trainings", [1, 2])
@@ -231,7 +231,7 @@ def test_a_training_that_an_outage_kept_from_starting_is_retried(world: World) -
     (request,) = world.asked
     assert (request.by, request.promote, request.settings) == ("Schedule/s", True, {"rounds": "3"})
     world.look()
-    assert f"run {request.run_id} has not ended" in world.why()
+    assert f"run {request.run_id} has not finished" in world.why()
     world.end("Failed")
     assert (world.look(HOUR), retry()) == (1, False)
 

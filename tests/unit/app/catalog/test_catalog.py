@@ -52,7 +52,7 @@ def test_a_change_that_somebody_overtook_is_refused(catalog: Catalog) -> None:
     """A writer that planned on an older version gets Conflict and changes nothing."""
     catalog.write([Put(project("p"), 0)])
     for late in (Put(project("p"), 0), Put(project("p"), 2), Delete("Project", "p", 2)):
-        with pytest.raises(Conflict, match="it was changed since"):
+        with pytest.raises(Conflict, match="it has been modified"):
             catalog.write([late])
     assert catalog.get("Project", "p").version == 1
 

@@ -77,19 +77,19 @@ def test_a_first_version_has_no_champion_beside_it(condition: str, holds: bool) 
 @pytest.mark.parametrize(
     ("condition", "what"),
     [
-        ("metric.auc > 1", "there is no 'metric'. Did you mean metrics"),
-        ("champion.metrix.auc > 1", "there is no 'champion.metrix'. Did you mean metrics"),
+        ("metric.auc > 1", "unknown name 'metric'. Did you mean metrics"),
+        ("champion.metrix.auc > 1", "unknown name 'champion.metrix'. Did you mean metrics"),
         ("metrics.auc", "'metrics.auc' is a number, but should be true or false"),
-        ("metrics.auc > '0.7'", "\"'0.7'\" is a text, but should be a number"),
-        ("version in [1, 'a']", "\"'a'\" is a text, but should be a number"),
+        ("metrics.auc > '0.7'", "\"'0.7'\" is a string, but should be a number"),
+        ("version in [1, 'a']", "\"'a'\" is a string, but should be a number"),
         ("expired and version", "'version' is a number"),
-        ("metrics.auc.real > 1", "there is nothing in a number"),
+        ("metrics.auc.real > 1", "a number has no attributes"),
         ("metrics.auc >", "is not a condition"),
         ("owner is 'ann'", "cannot be compared this way"),
         ("'ann' in owner", "cannot be compared this way"),
-        ("(metrics.auc, version) > (0.5, 1)", "cannot have '(metrics.auc, version)'"),
-        ("[version] in [[1]]", "cannot have '[version]'"),
-        ("version in [(1, 2)]", "cannot have '(1, 2)'"),
+        ("(metrics.auc, version) > (0.5, 1)", "'(metrics.auc, version)' is not allowed"),
+        ("[version] in [[1]]", "'[version]' is not allowed"),
+        ("version in [(1, 2)]", "'(1, 2)' is not allowed"),
         ("metrics > champion.metrics", "'metrics' is a group, which cannot be compared"),
         ("champion < champion", "'champion' is a group, which cannot be compared"),
         ("version in [champion]", "'champion' is a group, which cannot be compared"),
@@ -97,17 +97,17 @@ def test_a_first_version_has_no_champion_beside_it(condition: str, holds: bool) 
         ("metrics", "'metrics' is a group, but should be true or false"),
         ("not champion.labels", "'champion.labels' is a group, but should be true or false"),
         ("labels.team == 'risk'", "a new version has no labels yet. Use when: labelled"),
-        ("alert == 'drift'", "there is no alert with when: version. Use when: alert"),
-        ("version ** 99 > 1", "cannot have 'version ** 99'"),
-        ("open('notes.txt')", "cannot have"),
-        ("().__class__ == 1", "'()' has no names in it"),
-        ("[v for v in (1, 2)] == 1", "cannot have"),
-        ("(lambda: True)()", "cannot have"),
-        ("f'{owner}' == 'ann'", "cannot have"),
-        ("labels[version] == 'a'", "cannot have"),
+        ("alert == 'drift'", "alert is not available with when: version. Use when: alert"),
+        ("version ** 99 > 1", "'version ** 99' is not allowed"),
+        ("open('notes.txt')", "is not allowed"),
+        ("().__class__ == 1", "'()' has no attributes"),
+        ("[v for v in (1, 2)] == 1", "is not allowed"),
+        ("(lambda: True)()", "is not allowed"),
+        ("f'{owner}' == 'ann'", "is not allowed"),
+        ("labels[version] == 'a'", "is not allowed"),
         ("a := 1", "is not a condition"),
         ("version > 1\0", "is not a condition"),
-        (" and ".join(["expired"] * 99), f"and may have {LONGEST}"),
+        (" and ".join(["expired"] * 99), f"the limit is {LONGEST}"),
         ("(" * 220 + "expired" + ")" * 220, "condition"),
     ],
 )
@@ -145,7 +145,7 @@ spec:
   when: version
   only_if: metric.auc > 1
 """
-    with pytest.raises(BadInput, match=r"rules.yaml:7:3: .*there is no 'metric'"):
+    with pytest.raises(BadInput, match=r"rules.yaml:7:3: .*unknown name 'metric'"):
         read_yaml(text, "rules.yaml")
 
 

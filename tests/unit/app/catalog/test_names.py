@@ -50,7 +50,7 @@ def test_each_team_has_its_own_rows_features_and_models(
         assert rows[name] in shown["lineage"]["snapshots"]
         assert len([table for table in shown["lineage"]["snapshots"] if "orders" in table]) == 1
     again = [tondo("apply", teams / name, "--yes").out for name in rows]
-    assert set(again) == {"nothing to do: everything is applied already\n"}
+    assert set(again) == {"nothing to do: everything is already applied\n"}
 
 
 def test_a_name_of_both_is_refused_elsewhere(

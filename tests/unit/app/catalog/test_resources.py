@@ -53,9 +53,9 @@ def test_a_field_without_a_value_has_its_default() -> None:
     text = HEAD.format(kind="Project", spec="{owner: , slo: , tier: 2}")
     (found,) = read_yaml(text.replace("x", "x, owner: , description: , labels: "), "f.yaml")
     assert found == read("Project", "{tier: 2}")
-    with pytest.raises(BadInput, match="family: it is missing"):
+    with pytest.raises(BadInput, match="family: required field is missing"):
         read("Deployment", "{family: }")
-    with pytest.raises(BadInput, match="there is no such field"):
+    with pytest.raises(BadInput, match="unknown field"):
         read("Deployment", "{family: f, famly: }")
 
 
@@ -68,29 +68,29 @@ def test_documents_are_separate_resources() -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("[", "not YAML"),
-        ("- 1", "a resource is a mapping"),
+        ("[", "invalid YAML"),
+        ("- 1", "a resource must be a mapping"),
         ("kind: Project", "apiVersion is None"),
         ("apiVersion: tondo/v2", "apiVersion is 'tondo/v2'"),
-        (HEAD.format(kind="Projet", spec="{}"), "no kind 'Projet'"),
+        (HEAD.format(kind="Projet", spec="{}"), "unknown kind 'Projet'"),
         (HEAD.format(kind="Entity", spec="{}"), "cannot be defined in YAML"),
         (HEAD.format(kind="Run", spec="{}"), "only the platform creates"),
-        (HEAD.format(kind="Project", spec="[1]"), "not a mapping"),
-        (HEAD.format(kind="Project", spec="{1: 2}"), "spec.1: there is no such field"),
-        (HEAD.format(kind="Project", spec="{}") + "status: {}", "'status' does not belong"),
-        (HEAD.format(kind="Project", spec="{}") + "3: {}\nb: 1", "'3' does not belong"),
+        (HEAD.format(kind="Project", spec="[1]"), "spec must be a mapping"),
+        (HEAD.format(kind="Project", spec="{1: 2}"), "spec.1: unknown field"),
+        (HEAD.format(kind="Project", spec="{}") + "status: {}", "top-level field 'status'"),
+        (HEAD.format(kind="Project", spec="{}") + "3: {}\nb: 1", "top-level field '3'"),
         (HEAD.format(kind="Project", spec="{}").replace("x", "a/b"), "not a valid name"),
         (HEAD.format(kind="Project", spec="{}").replace("x", "3"), "no metadata.name"),
         (HEAD.format(kind="Project", spec="{}").replace("x", "x, ownr: y"), "metadata.ownr"),
-        (HEAD.format(kind="Project", spec="{}").replace("x", "x, owner: [y]"), "not text"),
+        (HEAD.format(kind="Project", spec="{}").replace("x", "x, owner: [y]"), "not a string"),
         (HEAD.format(kind="Project", spec="{}").replace("x", "x, labels: {a: 1}"), "labels"),
         (HEAD.format(kind="Project", spec="{}").replace("x", "x, labels: a"), "labels"),
-        (HEAD.format(kind="Project", spec="{tire: 2}"), "spec.tire: there is no such field"),
+        (HEAD.format(kind="Project", spec="{tire: 2}"), "spec.tire: unknown field"),
         (HEAD.format(kind="Project", spec="{tier: 5}"), "spec.tier"),
         (HEAD.format(kind="Project", spec="{slo: {p99: 1}}"), "spec.slo.p99"),
         (HEAD.format(kind="Project", spec="{retention: 2y}"), "'2y' is not a duration"),
         (HEAD.format(kind="Project", spec="{keep_predictions: 12m}"), "12min is less than a day"),
-        (HEAD.format(kind="Deployment", spec="{}"), "spec.family: it is missing"),
+        (HEAD.format(kind="Deployment", spec="{}"), "spec.family: required field is missing"),
         (HEAD.format(kind="Deployment", spec="{family: f, version: 0}"), "neither a version"),
         (HEAD.format(kind="Deployment", spec="{family: f, version: -1}"), "neither a version"),
         (HEAD.format(kind="Deployment", spec="{family: f, version: yes}"), "neither a version"),

@@ -201,12 +201,12 @@ def test_a_table_s_schema_is_filled_in_for_both() -> None:
 def test_a_pin_that_nobody_knows_is_refused() -> None:
     """With the fingerprints that there are; two meanings of one name need two roles."""
     library = remembering(OLD)
-    with pytest.raises(NotFound, match="spending@abc is not known") as error:
+    with pytest.raises(NotFound, match="spending@abc not found") as error:
         resolve(library, "spending@abc:mean")
     assert OLD.fingerprint in error.value.hint
     assert NOW.fingerprint in error.value.hint
     both = ["spending:mean", f"spending@{OLD.fingerprint}:mean"]
-    with pytest.raises(DefinitionError, match="as well as") as refused:
+    with pytest.raises(DefinitionError, match="refers to both") as refused:
         resolve(library, FeatureService("both", both))
     assert "as_(" in refused.value.hint
     other = FeatureService("roles", [NOW.as_("now", key={}), both[1]])
@@ -221,7 +221,7 @@ def test_one_command_brings_both_meanings_online(tondo_home: Path) -> None:
     with platform.catalog_writer("the test") as catalog:
         *_, view = catalog.write([Put(of_definition(each), 0) for each in (CARD, PAID, OLD)])
         catalog.write([Put(of_definition(NOW), view.version)])
-        with pytest.raises(BadInput, match=f"{pin} has no readers"):
+        with pytest.raises(BadInput, match=f"{pin} is not used by any"):
             bring_online(platform, pin, NOON, nothing)
         assert "kept" not in bring_online(platform, "spending", NOON, nothing)
         catalog.write([Put(of_definition(FeatureService("pinned", [f"{pin}:mean"])), 0)])
@@ -231,5 +231,5 @@ def test_one_command_brings_both_meanings_online(tondo_home: Path) -> None:
     again = bring_online(platform, pin, NOON - 1, nothing)
     assert (again["view"], again["version"], again["earlierThan"]) == (pin, 2, 1)
     assert "earlierThan" not in bring_online(platform, pin, NOON, nothing)
-    with pytest.raises(NotFound, match="not known"):
+    with pytest.raises(NotFound, match="spending@abc not found"):
         bring_online(platform, "spending@abc", NOON, nothing)

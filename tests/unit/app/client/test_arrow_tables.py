@@ -40,15 +40,18 @@ def test_rows_keep_all_columns_and_values(rows: Any, columns: dict[str, list[Any
 @pytest.mark.parametrize(
     ("rows", "what"),
     [
-        ([{"a": "x"}, {"a": 46}], "column 'a', row 2: 46 does not"),
-        (pd.DataFrame([{"a": "x"}] * 5 + [{"a": 46}]), "column 'a', row 6: 46 does not"),
+        ([{"a": "x"}, {"a": 46}], "column 'a', row 2: 46 has a different type"),
+        (
+            pd.DataFrame([{"a": "x"}] * 5 + [{"a": 46}]),
+            "column 'a', row 6: 46 has a different type",
+        ),
         ([{"a": 1}, {"a": 2**70}], "column 'a', row 2: 1180591620717411303424 is not"),
-        ({"a": [datetime(2025, 1, 1, tzinfo=UTC), 5]}, "column 'a', row 2: 5 does not"),
+        ({"a": [datetime(2025, 1, 1, tzinfo=UTC), 5]}, "column 'a', row 2: 5 has a different type"),
         ({"a": [1, 2], "b": [1]}, "column 'b' has 1 values, but 'a' has 2"),
         ({"a": "xy", "b": [1, 2]}, "'a' is a single value"),
         ([("a", 1)], "('a', 1) is not a row"),
         (pl.LazyFrame({"a": [1]}).select("b"), "rows of type LazyFrame"),
-        (pd.DataFrame([[1, 2]], columns=["a", "a"]), "two columns 'a'"),
+        (pd.DataFrame([[1, 2]], columns=["a", "a"]), "duplicate column 'a'"),
         (5, "rows of type int"),
     ],
 )

@@ -79,9 +79,9 @@ def test_late_rows_and_newer_files_of_an_external_table(tmp_path):
     """A newer file may be an old one that was written again."""
     store = store_with(tmp_path, "Parquet", [event(0)], [event(1, delay=5)])
     assert "1 row became known more than" in remarks(store, tmp_path)
-    assert "left out" not in remarks(store, tmp_path)
+    assert "skipped" not in remarks(store, tmp_path)
     os.utime(tmp_path / "table" / "0.parquet", (START.timestamp(),) * 2)
-    assert "left out 1 file written after" in remarks(store, tmp_path, as_of=START + timedelta(1))
+    assert "skipped 1 file written after" in remarks(store, tmp_path, as_of=START + timedelta(1))
 
 
 def test_a_text_spine_gets_remarks_without_reading_options(tmp_path):
@@ -99,5 +99,5 @@ def test_replacing_facts_says_that_the_past_changes(tmp_path):
     """So does the hint that suggests it."""
     store = store_with(tmp_path, "lake", [event(0)], times="")
     rows = [event(0), event(0) | {"k": "b"}]
-    assert "also in joins for the past" in str(store.ingest("s", rows)["remarks"])
-    assert "also in joins for the past" in str(store.ingest("s", rows, replace="all")["remarks"])
+    assert "including historical joins" in str(store.ingest("s", rows)["remarks"])
+    assert "including historical joins" in str(store.ingest("s", rows, replace="all")["remarks"])

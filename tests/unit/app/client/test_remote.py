@@ -100,7 +100,7 @@ def test_errors_arrive_as_they_were_raised(
     remote: Remote, platform: Platform, url: str, shop: Path
 ) -> None:
     """With their hints, and with the same exception as in the same process."""
-    with pytest.raises(NotFound, match="there is no"):
+    with pytest.raises(NotFound, match="Deployment 'nothing' not found"):
         remote.resource("Deployment", "nothing")
     remote.apply(shop)
     with pytest.raises(Conflict, match="is needed by"):
@@ -110,7 +110,7 @@ def test_errors_arrive_as_they_were_raised(
     owner = platform.keys().create("owner", role="owner", projects=["shop"])
     with pytest.raises(TondoError, match="needs the operator role"):
         python_api.connect(url, owner).verify_audit()
-    with pytest.raises(TondoError, match="does not answer"):
+    with pytest.raises(TondoError, match="is not responding"):
         python_api.connect("http://127.0.0.1:9", "key").status()
 
 
@@ -206,7 +206,7 @@ def test_a_training_that_never_begins_is_given_up(
 ) -> None:
     """Its job may end before the run is on record; whoever waits would do so for ever."""
     monkeypatch.setattr(remote_module, "_BEGINS_S", 0.0)
-    with pytest.raises(Unavailable, match=r"shop\.fraud-1 did not begin") as given_up:
+    with pytest.raises(Unavailable, match=r"shop\.fraud-1 did not start") as given_up:
         remote.await_training("shop.fraud-1")
     assert "train-shop.fraud-1" in given_up.value.hint
 
@@ -297,7 +297,8 @@ def test_a_shared_view_can_be_used_by_an_owner_elsewhere(
 
 
 @pytest.mark.parametrize(
-    ("out", "why"), [("no/x.csv", "there is no folder"), ("x.txt", ".txt is not a known file type")]
+    ("out", "why"),
+    [("no/x.csv", "folder .* not found"), ("x.txt", ".txt is not a known file type")],
 )
 def test_a_file_that_cannot_be_written_is_refused_first(tmp_path: Path, out: str, why: str) -> None:
     """Not after minutes of work: nothing is sent."""
@@ -340,7 +341,7 @@ def test_a_parameter_may_have_any_name(
     monkeypatch.setenv("TONDO_API_KEY", remote._connection.key)
     for name in ("model", "why", "depth"):
         refused = tondo("train", "nothing", "--set", f"{name}=large")
-        assert "Error: there is no ModelFamily 'nothing'" in refused.err
+        assert "Error: ModelFamily 'nothing' not found" in refused.err
 
 
 @pytest.mark.thorough

@@ -222,7 +222,7 @@ def test_budgets_and_services_find_their_pods(objects: Objects) -> None:
 @pytest.mark.parametrize(
     ("changed", "told"),
     [
-        ({"TONDO_ONLINE_STORE": "embedded"}, "online.store would keep state"),
+        ({"TONDO_ONLINE_STORE": "embedded"}, "online.store would store state"),
         ({"TONDO_STREAM_KAFKA_SERVERS": "kafka.data:9092, localhost:9092"}, "kafka_servers is loc"),
         ({"TONDO_STATE_URL": "postgresql://me@127.0.0.1/t"}, "state.url is"),
         ({"TONDO_ONLINE_CACHE_REDIS_URL": "redis://[::1]:6379"}, "cache_redis_url is"),

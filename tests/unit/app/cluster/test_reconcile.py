@@ -57,7 +57,7 @@ def test_a_constant_does_not_stand_in_for_several_numbers(bench: Bench) -> None:
     bench.register()
     bench.plane.step()
     assert (bench.phase, bench.served) == ("Degraded", {1})
-    assert "answers with classes, but its fallback is a constant" in bench.message
+    assert "predicts classes, but its fallback is a constant" in bench.message
     bench.deploy()
     bench.clock.moment += 60_000_000
     bench.plane.step()
@@ -99,7 +99,7 @@ def test_a_version_takes_over_when_its_features_are_online(steady: Bench) -> Non
     steady.plane.step()
     ready = steady.catalog.get("Deployment", "fraud").status.condition("Ready")
     assert (steady.phase, steady.served) == ("Validating", {1})
-    assert "waits until its features are online; version 1 is still served" in steady.message
+    assert "is waiting until its features are online; version 1 is still served" in steady.message
     assert ready.hint == "Run: tondo features materialize spending"
     assert steady.judge.asked == [1, 2]
     steady.judge.refused.clear()

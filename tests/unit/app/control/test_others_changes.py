@@ -106,7 +106,7 @@ def test_old_files_are_noticed(people: tuple[Person, Person]) -> None:
     assert ann.apply(ann.plan())["warnings"] == []
     changed, added = bob.plan()["warnings"]
     then = "it on 1970-01-01 00:00:01Z"
-    assert changed == f"Project/shop goes back to what it was before ann updated {then}"
+    assert changed == f"Project/shop reverts to its state before ann updated {then}"
     assert added.startswith(
         f"Deployment/second is deleted, but ann created {then} from {ann.project}"
     )
@@ -135,8 +135,8 @@ def test_an_earlier_spec_comes_back(tondo: Tondo, shop: Path) -> None:
     done = tondo("undo", "Project/shop", "--to", 1, "--reason", "too strict", "--yes")
     assert (done.code, done.out.splitlines()[1]) == (0, "    spec.tier: 3 -> 2")
     assert "files" in done.err
-    assert "goes back" not in done.out + done.err
-    assert tondo("undo", "Project/shop", "--to", 1).out.startswith("Project/shop is as in")
+    assert "reverts to" not in done.out + done.err
+    assert tondo("undo", "Project/shop", "--to", 1).out.startswith("Project/shop already matches")
     assert tondo("undo", "Project", "shop", "--yes").code == 0
     described = tondo("describe", "Project/shop", "-o", "json").data
     assert (described["spec"]["tier"], described["metadata"]["generation"]) == (3, 5)
@@ -160,8 +160,8 @@ def test_what_an_earlier_release_did_not_keep_is_said(tondo: Tondo, shop: Path) 
     db.close()
     refused = tondo("undo", "Project/shop", "--to", 1, "--yes")
     assert refused.code == 1
-    assert "generation 1 of Project/shop was not kept" in refused.err
-    assert "Generations that were kept: 2, 3." in refused.err
+    assert "generation 1 of Project/shop was not retained" in refused.err
+    assert "Available generations: 2, 3." in refused.err
 
 
 def test_a_deleted_resource_comes_back(tondo: Tondo, applied: Path) -> None:
@@ -174,7 +174,7 @@ def test_a_deleted_resource_comes_back(tondo: Tondo, applied: Path) -> None:
     for address in ("Source/payments", "FeatureView/spending", *reversed(gone)):
         assert tondo("undo", address, "--yes").code == 0, address
     assert tondo("get", "Deployment", "fraud", "-o", "json").data["spec"] == wanted
-    assert tondo("apply", applied).out == "nothing to do: everything is applied already\n"
+    assert tondo("apply", applied).out == "nothing to do: everything is already applied\n"
 
 
 def test_a_spec_comes_back_without_its_file(tondo: Tondo, shop: Path) -> None:

@@ -73,11 +73,11 @@ def test_consequences_name_who_is_touched(service: ControlService, shop: Path) -
     view = next(c for c in planned["changes"] if c["name"] == "spending")
     assert view["consequences"] == [
         "run tondo features materialize spending (lake.payments: 1,234 rows, 56.7 kB)",
-        "windows reach further back than they say: 3h by up to 5min, 6h by up to 5min (see hop=)",
+        "windows can exceed their nominal length: 3h by up to 5min, 6h by up to 5min (see hop=)",
         "service fraud serves it",
-        "model shop.fraud consumes service fraud: train it again",
-        "deployment fraud keeps using the old meaning, which is updated until a version "
-        "is served that was trained on the new one",
+        "model shop.fraud consumes service fraud: retrain it",
+        "deployment fraud keeps using the old definition, which is updated until a version "
+        "trained on the new one is served",
     ]
 
 
@@ -187,7 +187,7 @@ def test_definitions_that_do_not_fit_are_refused_whole(
     edit(shop / "definitions.py", '"card": str', '"number": str')
     file = load_path(shop / "definitions.py")
     entity = next(r for r in file.resources if r.kind == "Entity")
-    with pytest.raises(DefinitionError, match="defined twice"):
+    with pytest.raises(DefinitionError, match="two conflicting definitions"):
         apply(service, Loaded("shop", (entity,), whole=False))
     assert {s.version for s in catalog.list()} == {1}
 
@@ -220,14 +220,14 @@ def test_a_version_that_does_not_exist_is_not_deployed(service: ControlService, 
     edit(shop / "deployment.yaml", "11", "2")
     with pytest.raises(DefinitionError, match="names version 2 of shop") as caught:
         apply(service, load_path(shop))
-    assert "The latest one is 1." in caught.value.hint
+    assert "The latest version is 1." in caught.value.hint
     edit(shop / "deployment.yaml", "2", "1")
     assert apply(service, load_path(shop)) == {"Deployment/fraud": "meaning"}
 
 
 def test_an_unknown_command_is_refused(service: ControlService) -> None:
     """A command line of another version is told so; deleting nothing is NotFound."""
-    with pytest.raises(BadInput, match="no command"):
+    with pytest.raises(BadInput, match="unknown command"):
         service.ask("explode", {})
     with pytest.raises(NotFound):
         service.ask("delete", {"kind": "Project", "name": "x"})

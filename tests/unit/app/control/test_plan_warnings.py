@@ -37,11 +37,11 @@ RULE = "\n  given: shop.fraud\n  when: version\n  only_if:\n  dry_run:\n  alias:
 SLOW = "CanvasModel(family='shop.slow', service='fraud', split=RandomSplit(by='card'), {})"
 EXPECTED = (
     "rule.yaml:8:3: Rule/x: only_if is blank, so the rule has no condition",
-    "dry_run is blank, so the rule really acts",
+    "dry_run is blank, so the rule's actions are executed",
     "alias has no effect without then: promote",
     "its Monitor/extra is not applied",
     "Monitor/x names ModelFamily/nothing",
-    "Deployment/fraud will answer no requests: Deployment/a also serves as shop.fraud",
+    "Deployment/fraud will receive no requests: Deployment/a also serves as shop.fraud",
     "ModelFamily/shop.slow: the label combines a duration with a number from 'wait'",
     "ModelFamily/shop.slow: x combines a duration with a number from 'spending:count_3h'",
 )
@@ -146,7 +146,7 @@ def test_likely_mistakes_in_rules_get_a_warning(
     [
         ("Monitor", "freshness: 300000", "freshness is 300ms, because a bare number"),
         ("Deployment", "model: x, deadline: 100m", "or 100ms"),
-        ("Deployment", "model: x, fallback: {constant: 5}", "answers probabilities"),
+        ("Deployment", "model: x, fallback: {constant: 5}", "predicts probabilities"),
         ("Monitor", "window: 0, every: 0", "window is 0"),
         ("Deployment", "model: x, deadline: 5000", "Add the unit: 5ms, 5000ms or 5000s."),
         ("Deployment", "model: x, rollout: {steps: [0.05, 1]}", "the last one is only 1%"),

@@ -11,7 +11,7 @@ def test_values_that_are_missing_say_why(tondo: Tondo, applied: Path) -> None:
     """A view that nobody brought online, and a key that nobody gave, are named."""
     ran = tondo("features", "get", "fraud")
     assert set(ran.data["states"].values()) == {"absent"}
-    assert "no key card is given" in ran.err
+    assert "key card is missing" in ran.err
     ran = tondo("features", "get", "fraud", "--key", "card=a")
     assert "error" in ran.data["states"].values()
     assert "tondo features materialize spending" in ran.err
@@ -93,4 +93,4 @@ def test_statistics_are_computed_kept_and_described(tondo: Tondo, applied: Path)
     definitions = applied / "definitions.py"
     definitions.write_text(definitions.read_text().replace("hours(3)", "hours(6)"))
     tondo("apply", applied, "--yes")
-    assert "meaning has changed since" in tondo("features", "describe", "spending").out
+    assert "definition has changed since" in tondo("features", "describe", "spending").out

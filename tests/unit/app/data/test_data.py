@@ -38,7 +38,7 @@ def test_the_command_says_what_the_file_does_not(payments: Path, tondo: Tondo) -
     assert "--dates day-first" in ran.err
     ran = tondo("features", "ingest", "payments", payments, *WRITTEN, "-o", "json")
     assert (ran.code, ran.data["rows"]) == (0, 3)
-    assert "taken in 1 of the rows" in ran.err
+    assert "used in 1 of the rows" in ran.err
 
 
 def test_a_join_reads_its_rows_in_the_same_way(
@@ -68,7 +68,7 @@ def test_a_preview_says_how_a_file_fits(payments: Path, tondo: Tondo) -> None:
     """On its own it suggests a schema; for a source it names what is unclear or missing."""
     ran = tondo("features", "preview", payments)
     assert ran.code == 0
-    assert "separated by semicolons, header in line 2, decimal sign ," in ran.out
+    assert "separated by semicolons, header in line 2, decimal separator ," in ran.out
     assert '    "amount": float,' in ran.out
     assert "can be read in two ways" in ran.err
     ran = tondo("features", "preview", payments, "--source", "payments", *WRITTEN, "-o", "json")
@@ -79,7 +79,7 @@ def test_a_preview_says_how_a_file_fits(payments: Path, tondo: Tondo) -> None:
     ran = tondo("features", "preview", payments, "--source", "payments")
     assert "amount: row 1: 'free' is not float" in ran.err
     assert "note: not in the schema" in ran.err
-    assert "paid_at: the file does not have it" in ran.err
+    assert "paid_at: not found in the file" in ran.err
 
 
 def test_frames_without_zones_are_read(payments: Path, tondo_home: Path) -> None:

@@ -71,7 +71,7 @@ def test_empty_overlapping_and_incomplete_splits_are_reported(store, seed):
     text = " ".join(store.make_set(SPINE, "v:n", splits=periods)["remarks"]).replace(",", "")
     assert "'c' has no rows" in text
     assert re.findall(r"have (\d+) rows? in common", text) == [str(len(a & b))] * bool(a & b)
-    assert f"leave out {len(times - a - b)} of" in text
+    assert f"omit {len(times - a - b)} of" in text
 
 
 def test_shares_are_percentages(store):

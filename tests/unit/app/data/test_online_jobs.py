@@ -302,7 +302,9 @@ def test_replaced_history_is_no_mismatch(online: Platform) -> None:
 
 def test_nothing_to_check(platform: Platform) -> None:
     """Nobody predicted: that is said, with what to do. Nothing is in memory either."""
-    with pytest.raises(NotFound, match="no prediction of service 'svc'") as error:
+    with pytest.raises(
+        NotFound, match="no predictions have been logged for service 'svc'"
+    ) as error:
         check(platform, LIBRARY, "svc", nothing)
     assert "Send a request" in error.value.hint
     assert land(platform, LIBRARY) == {}

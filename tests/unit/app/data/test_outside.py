@@ -106,8 +106,8 @@ def test_nothing_can_be_loaded_into_it(definitions: Path, tondo: Tondo) -> None:
     """Its own tool adds rows."""
     file = definitions.parent / "payments" / "1.parquet"
     for options, said in (
-        ([], "it takes no files"),
-        (["--replace", "2025-01-01"], "it takes no files"),
+        ([], "cannot ingest files"),
+        (["--replace", "2025-01-01"], "cannot ingest files"),
         (["--stream"], "has no stream"),
     ):
         ran = tondo("features", "ingest", "payments", file, *options)
@@ -124,7 +124,7 @@ def test_an_erasure_is_complete_once_the_rows_are_gone_there(
     ran = tondo(*command)
     folder = definitions.parent / "payments"
     (left,) = ran.data["left"]
-    assert (ran.code, left.startswith(f"{folder} has 2 rows of it")) == (1, True)
+    assert (ran.code, left.startswith(f"{folder} has 2 matching rows")) == (1, True)
     assert {place["name"].partition("@")[0]: place["rows"] for place in ran.data["places"]
             if place["kind"] == "online"} == {"spending": 1, "by_shop": 1}  # fmt: skip
     pq.write_table(payments("ben"), folder / "1.parquet")

@@ -208,9 +208,9 @@ def test_no_entity_is_on_both_sides() -> None:
     assert not set(parts["fit"]) & set(parts["test"])
     assert sorted(parts["fit"] + parts["test"]) == sorted(keys)
     assert 100 < len(set(parts["fit"])) < 180
-    with pytest.raises(BadInput, match="not a split"):
+    with pytest.raises(BadInput, match="exceeds 100%"):
         entity_splits(("k",), {"fit": 700, "test": 301})
-    with pytest.raises(BadInput, match="not a split"):
+    with pytest.raises(BadInput, match="not a valid entity split"):
         EntitySplit((), 0, 10)
 
 

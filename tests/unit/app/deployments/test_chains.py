@@ -54,7 +54,7 @@ def test_only_numbers_have_a_mean() -> None:
     classes = make("ModelFamily", "shop.fraud", {"service": "whole", "answer": "classes"})
     found = [classes if each.address == classes.address else each for each in resources()]
     plan([], [*found, chain()])
-    assert "answers with classes" in refused([*found, chain(weights={"fraud": 1.0})]).what
+    assert "outputs classes" in refused([*found, chain(weights={"fraud": 1.0})]).what
 
 
 def test_a_chain_has_no_chain_as_its_part() -> None:

@@ -55,7 +55,7 @@ def test_contributions_add_up_for_every_request(tmp_path: Path, tondo: Any, fram
     said = tondo("explain", "r0")
     assert "carrier_delay:mean_3h" in said.out
     unknown = tondo("explain", "r99")
-    assert (unknown.code, "no request 'r99'" in unknown.err) == (1, True)
+    assert (unknown.code, "request 'r99' not found" in unknown.err) == (1, True)
 
 
 def test_the_likeliest_class_is_explained_unless_another_is_named(
@@ -90,7 +90,7 @@ def test_an_answer_that_does_not_fit_the_log_is_not_explained(tmp_path: Path, to
     served(learnt(tmp_path, flights_frame(1_000)).package, changed=0.01)
     said = tondo("explain", "r0")
     assert said.code == 1
-    assert "gives another answer for its logged features" in said.err
+    assert "cannot reproduce prediction" in said.err
 
 
 def test_a_shadow_is_no_answer(tmp_path: Path) -> None:
@@ -103,5 +103,5 @@ def test_a_shadow_is_no_answer(tmp_path: Path) -> None:
     asked = [dict.fromkeys((*package.plan.key_columns, *package.plan.request_columns))]
     shadow = Entry("s0", Version(FAMILY, 1, "shadow"), shape, asked, START, scored, 1)
     LakePredictions(platform.lake()).append(TABLE, logged(shadow), "shadow")
-    with pytest.raises(NotFound, match="no request 's0'"):
+    with pytest.raises(NotFound, match="request 's0' not found"):
         explain(platform, "s0")

@@ -105,7 +105,7 @@ def test_replicas_that_do_not_start_harm_nobody(bench: ControlBench) -> None:
     assert bench.phase == "Steady"
     assert told(bench) == (
         False,
-        "the shared replicas answer until its own are ready (deploying)",
+        "on shared replicas until dedicated replicas are ready (deploying)",
     )
 
 
@@ -178,5 +178,5 @@ def test_a_name_that_a_path_must_escape_stays_shared(name: str) -> None:
     with pytest.raises(ValueError, match="HAProxy"):
         route_of(name)
     if name:
-        with pytest.raises(BadInput, match="cannot have replicas of its own"):
+        with pytest.raises(BadInput, match="cannot have dedicated replicas"):
             make("Deployment", "fraud", {"family": FAMILY, "model": name, "replicas": "own"})

@@ -304,7 +304,7 @@ def test_a_held_version_is_not_rolled_out(bench: Rollouts) -> None:
     bench.catalog.write([Delete("Run", "r2", bench.catalog.get("Run", "r2").version)])
     bench.order("resume")
     bench.plane.step()
-    assert "the record of its training" in bench.message, "which does not help"
+    assert "gate results was deleted" in bench.message, "which does not help"
     bench.gallery.move_alias(FAMILY, "champion", 2, 1)
     bench.order("resume")
     assert bench.pass_hours(0) == "Shadow"
@@ -348,7 +348,7 @@ def test_a_restarted_plane_continues_a_rollout(rolling: Rollouts) -> None:
         ({"steps": [25, 5]}, "larger than the one before"),
         ({"steps": [0]}, "greater than 0"),
         ({"abort_if": {"errors": 2}}, "less than or equal to 1"),
-        ({"soak": "1h"}, "no such field"),
+        ({"soak": "1h"}, "unknown field"),
     ],
 )
 def test_a_rollout_that_cannot_work_is_refused(rollout: dict[str, Any], what: str) -> None:

@@ -91,7 +91,7 @@ def test_a_view_that_means_something_else_is_named(with_view: Stored) -> None:
     features = {**old.features, "mean_3h": mean(col("arr_delay")).over(hours(4))}
     changed = FeatureView("carrier_delay", entity=old.entity, source=old.source, features=features)
     found = verdict(*with_view, Library.from_definitions([FeatureService("late", [changed])]))
-    assert "the meaning of feature view carrier_delay has changed" in found.refused
+    assert "the definition of feature view carrier_delay has changed" in found.refused
     assert old.fingerprint in found.refused
 
 

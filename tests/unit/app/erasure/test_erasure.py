@@ -254,7 +254,7 @@ def test_a_composite_key_is_matched_in_all_its_parts(platform: Platform, tondo: 
     ("arguments", "code", "told"),
     [
         ("card", 2, "--key"),
-        ("card --key card", 2, "not a pair"),
+        ("card --key card", 2, "not a name=value pair"),
         ("card --key kard=a", 2, "no key 'kard'"),
         ("pair --key card=a", 2, "lacks shop"),
         ("pair --key card=a --key shop=b", 2, "not of type int"),

@@ -211,7 +211,7 @@ def test_the_log_of_a_deleted_stream_on_another_server_is_reported(
     (folder / "kept-by").write_text("redis, ann_taps")
     ran = tondo(*ERASE, *JSON)
     assert (ran.code, KEY in cards(platform, "lake.ann_taps")) == (1, False)
-    assert ["are in another log" in left for left in ran.data["left"]] == [True]
+    assert ["has its events in another log" in left for left in ran.data["left"]] == [True]
 
 
 def test_an_earlier_key_column_of_another_type_is_erased(

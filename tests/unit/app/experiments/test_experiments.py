@@ -188,7 +188,7 @@ def test_a_decision_deploys_the_version_of_an_arm(
     (shop / "deployment.yaml").write_text(DEPLOYMENT.replace("@champion", version))
     assert tondo("apply", shop, "--yes").code == 0
     decide = ("experiment", "decide", "deeper-trees", "--reason", "more revenue", "--arm")
-    assert "has not begun" in tondo(*decide, "deeper").err
+    assert "has not started" in tondo(*decide, "deeper").err
     with platform.gallery_writer("test") as gallery:
         made = [
             gallery.create(ModelVersion("shop.fraud", f"{number}" * 64, "fraud"))
@@ -441,7 +441,7 @@ def test_a_part_of_a_model_has_a_report(
         ("metrics: [{name: revenue, table: lake.payments}]", "set the column"),
         ("metrics: [{name: revenue, column: amount}]", "set the table"),
         ("start: 2026-12-21T00:00:00", "has no time zone"),
-        ("start: 2026-12-21T00:00:00Z\n  stop: 2026-12-20T00:00:00Z", "stops before it starts"),
+        ("start: 2026-12-21T00:00:00Z\n  stop: 2026-12-20T00:00:00Z", "stop must be later than"),
         ("metrics: [{name: auc}]", "'auc' needs a table"),
         ("adapt: 1d", "latency_ms is only known after 1d"),
         ("model: shop.frod", "no deployment serves 'shop.frod'"),

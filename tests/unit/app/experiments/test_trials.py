@@ -102,7 +102,7 @@ def test_experiments_of_one_layer_share_no_unit(bench: ControlBench) -> None:
     assert (waiting.phase, message(waiting)) == ("Waiting", "Experiment/a is running on fraud")
     bench.catalog.write([Put(make("Deployment", "third", {"family": FAMILY}), 0)])
     waiting = ask(bench, "c", layer="checkout", model=FAMILY)
-    assert message(waiting) == "layer checkout has no room beside a, b"
+    assert message(waiting) == "layer checkout has too little traffic left after a, b"
     ask(bench, "a", layer="checkout", stop=bench.clock.now())
     assert step(bench, "c").phase == "Running"
 
@@ -155,7 +155,7 @@ def test_a_rollout_comes_first(bench: ControlBench) -> None:
     known = bench.catalog.get("Deployment", "fraud")
     bench.catalog.write([Put(resource, known.version)])
     bench.gallery.move_alias(FAMILY, "champion", 2, 1)
-    assert "pauses while Deployment/fraud rolls out" in message(step(bench, "e"))
+    assert "paused while Deployment/fraud rolls out" in message(step(bench, "e"))
     assert served(bench) == {"fraud": 1, "fraud@shadow": 2, "risk": 2}
     orders = {"name": "fraud", "order": "promote", "reason": "it is fine"}
     bench.plane.ask("rollout", orders)
@@ -298,7 +298,7 @@ def test_an_arm_that_fails_ends_the_experiment(bench: ControlBench) -> None:
     bench.world.tallies["e.new"] = Tally(500, failed=60, reason="division by zero")
     status = step(bench, "e")
     assert status.phase == "Stopped"
-    assert message(status).startswith("new does harm: 60 of its 500 requests failed")
+    assert message(status).startswith("new exceeded a guardrail: 60 of its 500 requests failed")
     assert served(bench) == {"fraud": 1, "risk": 1}
 
 

@@ -32,7 +32,7 @@ def test_every_file_of_the_project_is_valid(tmp_path: Path) -> None:
     servers, others = CONFIGS / "servers.yaml", {CONFIGS / "llm.yaml", CONFIGS / "on-premises.yaml"}
     for file in sorted(set(CONFIGS.glob("*.yaml")) - {servers, *others}):
         assert load_settings(file, {}, tmp_path).http.port > 0, file.name
-    with pytest.raises(SettingsError, match=r"in place of <\w+> in "):
+    with pytest.raises(SettingsError, match=r"the placeholder <\w+> in "):
         load_settings(servers, {}, tmp_path)
     filled = re.sub("<([a-z]+)>", r"\1.example.com", servers.read_text())
     assert lacking_for_nodes(load(tmp_path, filled)) == []
@@ -86,7 +86,7 @@ def test_the_database_of_the_state_has_an_address_for_sqlalchemy(tmp_path: Path)
 def test_tables_and_their_catalog_stay_together(tmp_path: Path, variable: str) -> None:
     """One could not be backed up, or reached from another node, without the other."""
     url = {"TONDO_STATE_URL": "postgresql://db/tondo", "TONDO_STORAGE_URL": "s3://bucket"}[variable]
-    with pytest.raises(SettingsError, match="need each other"):
+    with pytest.raises(SettingsError, match="must be set together"):
         load_settings(None, {variable: url}, tmp_path)
 
 
@@ -134,7 +134,7 @@ def test_a_switch_may_be_written_bare(tmp_path: Path, word: str) -> None:
         ("online: {cassandra_keyspace: 'A-b'}", "online.cassandra_keyspace", ""),
         ("online: {cassandra_ca_file: ca.pem}", "online.cassandra_ca_file", ""),
         ("home: ''", "must not be empty", "TONDO_HOME"),
-        ("home: ~nobody.of.this.name/x", "home", "Write the full path"),
+        ("home: ~nobody.of.this.name/x", "home", "Use an absolute path"),
     ],
 )
 def test_what_cannot_be_is_refused_by_name(tmp_path: Path, text: str, said: str, hint: str) -> None:

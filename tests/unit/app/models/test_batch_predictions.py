@@ -73,7 +73,7 @@ def test_a_batch_reads_and_writes_the_lake_once(platform: Platform, version: Mod
     lake = platform.lake()
     create_table(lake, "lake.asked", spine())
     predicted(platform, version, "lake.asked", "lake.answers")
-    with pytest.raises(Conflict, match="run-1 already"):
+    with pytest.raises(Conflict, match="already has the predictions of run run-1"):
         predicted(platform, version, "lake.asked", "lake.answers")
     assert lake.scan("lake.answers").num_rows == 5
 
@@ -127,7 +127,7 @@ def test_predictions_go_only_to_tables_of_their_project(
         done = predicted(platform, version, "lake.asked", f"lake.{name}", "shop")
         assert done["out"] == ("lake.bob.shop.new" if "." in name else f"lake.shop.{name}")
         assert done["remarks"] == [f"In project shop, lake.{name} is stored as {done['out']}."]
-    with pytest.raises(Conflict, match=r"lake\.shop\.batch has the predictions"):
+    with pytest.raises(Conflict, match=r"lake\.shop\.batch already has the predictions"):
         predicted(platform, version, "lake.asked", "lake.batch")
     assert lake.describe("lake.batch").rows == 5
     assert batch_table(platform, "shop", "lake.batch") == "lake.shop.batch"

@@ -136,7 +136,7 @@ def replaced(name: str, old: str, new: str) -> Callable[[Files], None]:
         (replaced("tondo-version.json", "0.75", "0.95"), DamagedData, ALTERED),
         (replaced(SIGNATURE, "ed25519:[0-9a-f]+", OTHER), DamagedData, ALTERED),
         (replaced(SIGNATURE, ".+", "[]"), DamagedData, ALTERED),
-        (replaced(MANIFEST, "$", " "), DamagedData, f"'{MANIFEST}' in it is not what was signed"),
+        (replaced(MANIFEST, "$", " "), DamagedData, f"entry '{MANIFEST}' is not what was signed"),
         (a_byte_of_the_model, DamagedData, "its package is not the one that was signed"),
     ],
     ids=["unsigned", "lost", "better", "other signer", "nonsense", "longer", "other model"],
@@ -193,7 +193,7 @@ def test_a_file_that_is_not_there_is_told(tondo: Tondo, tmp_path: Path) -> None:
     """Before anything else about it."""
     for name in ("late.tondo", "late.json"):
         ran = tondo("models", "import", FAMILY, tmp_path / name, "--trust", OTHER)
-        assert f"there is no file {tmp_path / name}" in ran.err
+        assert f"file {tmp_path / name} not found" in ran.err
 
 
 @pytest.mark.parametrize("place", ["version", "lineage", "metrics"])
@@ -216,7 +216,7 @@ def test_another_compression_is_rejected(source: Platform, file: Path) -> None:
     """Its errors are of other kinds, and no export has it."""
     with zipfile.ZipFile(file, "a") as archive:
         archive.writestr("more", b"x", zipfile.ZIP_LZMA)
-    with pytest.raises(DamagedData, match="it is compressed in another way"):
+    with pytest.raises(DamagedData, match="unsupported compression method"):
         import_version(source, FAMILY, file, ())
 
 
@@ -234,7 +234,7 @@ def test_options_that_make_no_sense_are_refused(tondo: Tondo, file: Path, tmp_pa
     """A wrong key, another family, gates for an export, and trust for a file without signature."""
     (tmp_path / "model.json").write_text("{}")
     for given, said in (
-        (("x.y", file, "--trust", "abc"), "'abc' is not the key"),
+        (("x.y", file, "--trust", "abc"), "'abc' is not a valid installation key"),
         ((FAMILY, file, "--promote"), "was evaluated where it was trained"),
         ((FAMILY, tmp_path / "model.json", "--trust", OTHER), "was not written by"),
     ):

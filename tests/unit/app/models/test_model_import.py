@@ -52,10 +52,10 @@ def compared_only_if_it_has_not_seen_the_tests(tondo: Any, file: Path) -> None:
     ):
         ran = tondo("models", "import", "shop.fraud", file, "--promote", *until, "-o", "json")
         assert ran.data["promoted"] == promoted, ran.data["why"]
-        assert ("theirs.json may have learned" in ran.data["why"]) == (not promoted)
+        assert ("theirs.json may have been trained" in ran.data["why"]) == (not promoted)
         page = Path(ran.data["page"]).read_text()
-        assert "did not learn from" not in page.partition("</header>")[0]
-        assert ("as its importer says" in page) == bool(until)
+        assert "was not trained on" not in page.partition("</header>")[0]
+        assert ("as declared at import" in page) == bool(until)
 
 
 LIST = '"last_3": last(col("amount"), k=3), '
@@ -93,7 +93,7 @@ def test_a_model_from_elsewhere_becomes_a_version_that_predicts(
     assert (ran.data["version"], ran.data["promoted"]) == (1, True)
     assert ran.data["value"] == pytest.approx(worth_of_the_step())
     (remark,) = [text for text in ran.data["remarks"] if "--learned-until" in text]
-    assert remark.startswith("theirs.json may have learned from the test rows")
+    assert remark.startswith("theirs.json may have been trained on the test rows")
     pq.write_table(payments().slice(300), tmp_path / "rows.parquet")
     out = tmp_path / "out.parquet"
     asked = ("--spine", tmp_path / "rows.parquet", "--time", "paid_at", "--out", out)

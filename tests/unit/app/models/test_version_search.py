@@ -54,7 +54,7 @@ def test_a_mistake_in_a_search_is_told(tondo: Tondo, versions: list[str]) -> Non
     for asked, said in (
         ("acu>1", "Did you mean auc"),
         ("auc", "is not a condition"),
-        ("--after=shop.fraud", "does not end a page"),
+        ("--after=shop.fraud", "is not a valid page cursor"),
     ):
         ran = tondo("models", "search", asked)
         assert (ran.code, said in ran.err) == (2, True), asked

@@ -382,7 +382,7 @@ def test_a_promotion_names_who_asked_for_it(platform: Platform) -> None:
     with platform.gallery() as gallery:
         move = gallery.history(FAMILY)[0]
     assert move.actor.startswith("run ")
-    assert move.reason.endswith(f"; asked for by {whoami()}")
+    assert move.reason.endswith(f"; requested by {whoami()}")
 
 
 def test_only_rules_on_the_monitor_count() -> None:

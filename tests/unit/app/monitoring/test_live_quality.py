@@ -207,7 +207,7 @@ def test_a_version_whose_answers_turn_out_worse_is_taken_back(
         assert (after["phase"], after["outcomes"], found["worse"]) == (phase, found, "")
     else:
         assert after["phase"] in ("RollingBack", phase)
-        assert found["worse"].startswith("its mean squared error was 0.3587 in 200 answers")
+        assert found["worse"].startswith("its mean squared error was 0.3587 in 200 predictions")
         assert found["worse"] in after["message"]
 
 

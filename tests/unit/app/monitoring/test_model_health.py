@@ -98,7 +98,7 @@ def test_the_evidence_is_found(platform: Platform, tondo: Any) -> None:
     assert (alone["model"], fraud["model"]) == ("alone:1", "shop.fraud:1")
     told = {each["about"]: (each["good"], each["what"]) for each in fraud["findings"]}
     assert told["drift"] == (False, "Monitor/cards is Drifted")
-    assert told["features"] == (True, "served features are right")
+    assert told["features"] == (True, "served features are correct")
     assert told["promise"] == (True, "50% of the error budget is left")
     shown = tondo("models", "health")
     assert (shown.code, "alone:1" in shown.out.splitlines()[1]) == (0, True)

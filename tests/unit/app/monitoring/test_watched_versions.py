@@ -47,7 +47,7 @@ def test_each_deployed_version_is_watched(has_champion: bool, tondo_home: Path) 
         }
     versions = {name: version.version for name, (version, _) in watched.items()}
     assert versions == {"mine": 1 if has_champion else 3, "pinned.served": 2, "next.served": 3}
-    assert "leaves out the requests to pinned, which serves version 2" in watched["mine"][1]
+    assert "excludes requests to pinned, which serves version 2" in watched["mine"][1]
 
 
 @pytest.mark.parametrize(

@@ -150,7 +150,7 @@ def test_nobody_takes_a_name_with_the_prefix_of_another_project(platform: Platfo
     assert spec_of(platform, "ModelFamily", "bob.ann.churn")["service"] == "bob.risk"
     for name in ("ann.visitor", "ann/visitor"):
         refused = error_of(operations.plan, BOB, Entity(name, key="id"))
-        assert 'Leave out the prefix: "visitor"' in refused
+        assert 'Remove the prefix: "visitor"' in refused
 
 
 def test_a_new_project_is_not_blocked_by_names_with_its_prefix(platform: Platform) -> None:
@@ -289,7 +289,7 @@ def test_a_request_id_of_a_hidden_model_is_not_found() -> None:
     platform = open_platform()
     observe(platform, "text", "shop")
     assert logged_row(platform.lake(), "r1", lambda family: True).num_rows == 1
-    with pytest.raises(NotFound, match="there is no request 'r1'"):
+    with pytest.raises(NotFound, match="request 'r1' not found"):
         logged_row(platform.lake(), "r1", lambda family: False)
 
 

@@ -128,7 +128,7 @@ def test_lines_and_audit_entries_stay_with_the_project_that_had_the_name(
     ):
         *rows, warning = teams.get(who, "/logs")
         assert [row["text"] for row in rows] == texts
-        assert (warning["node"], "did not answer" in warning["text"]) == ("n2", True)
+        assert (warning["node"], "did not respond" in warning["text"]) == ("n2", True)
         assert [row["action"] for row in teams.get(who, "/audit", of="Deployment/fraud")] == actions
 
 

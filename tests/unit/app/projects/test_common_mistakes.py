@@ -82,7 +82,7 @@ def test_bad_files_and_output_paths(tmp_path: Path, command: Command) -> None:
 
 @pytest.mark.parametrize(
     ("label", "what"),
-    [(None, "no labelled rows"), (1.0, "have the label 1"), (float("inf"), "are infinite")],
+    [(None, "no labeled rows"), (1.0, "have the label 1"), (float("inf"), "are infinite")],
 )
 def test_labels_with_nothing_to_learn(
     tmp_path: Path, command: Command, label: float | None, what: str

@@ -38,10 +38,10 @@ def test_the_command_reloads_the_rows(
     (project / "definitions.py").write_text(DEFINITIONS.format(""))
     tondo("apply", project, "--yes")
     (project / "definitions.py").write_text(DEFINITIONS.format(option))
-    assert "old reading" not in tondo("plan", project).out
+    assert "not reprocessed" not in tondo("plan", project).out
     tondo("features", "ingest", "s", rows)
     text = tondo("apply", project, "--yes").out
-    assert "keep the old reading" in text
+    assert "are not reprocessed" in text
     command = text.partition("tondo features ingest")[2].splitlines()[0].split()
     assert tondo("features", "ingest", *(rows if w == "FILES" else w for w in command)).code == 0
     tondo("features", "join", "--spine", spine, "--features", "v:x", "--out", out)
@@ -61,7 +61,7 @@ def notes(old: dict[str, Any], new: dict[str, Any], rows: int = 5) -> str:
 @pytest.mark.parametrize(
     ("option", "added", "removed"),
     [
-        ({"event_id": "id"}, "only one now counts", "now each of them counts"),
+        ({"event_id": "id"}, "now count only once", "now each of them counts"),
         ({"event_time": "seen"}, "the time in seen", "the time in at"),
         ({"available_at": "seen"}, "count from seen", "from their event time"),
         ({"sequence": "id"}, "times by id", "times by value"),
@@ -99,10 +99,10 @@ def test_a_renamed_source_gets_the_same_notes(tondo, tmp_path, view):
     file = _loaded_project(tondo, tmp_path, WINDOWED.format(""))
     renamed = file.read_text().replace('("s"', '("t"').replace('("v"', f'("{view}"')
     file.write_text(renamed)
-    assert "takes the place" not in tondo("plan", file.parent).out
+    assert "Source/t replaces" not in tondo("plan", file.parent).out
     file.write_text(renamed.replace('event_id="id"', "keep=f.days(2)"))
     text = tondo("plan", file.parent).out
-    assert "Source/t takes the place of s, and event_id= applies to stored rows too" in text
+    assert "Source/t replaces s, and event_id= applies to stored rows too" in text
     assert "deletes the rows of lake.s that are older than 2d" in text
 
 

@@ -100,7 +100,10 @@ def test_two_projects_with_modules_of_one_name_do_not_meet(shop: Path, tmp_path:
         ("raise SystemExit(3)", ":1: SystemExit"),
         ("from features import Entity\nEntity('a__b', key='k')", ":2: 'a__b' is not a valid"),
         ("from features import col\ncol('x').yeer()", "has no method 'yeer'"),
-        ("from features import FeatureService\ns = FeatureService('s', ['w:*'])", "no view 'w'"),
+        (
+            "from features import FeatureService\ns = FeatureService('s', ['w:*'])",
+            "view 'w' not found",
+        ),
         ("\x00", "null bytes"),
     ],
 )
@@ -263,7 +266,7 @@ def test_two_projects_in_one_directory_are_refused(shop: Path) -> None:
 def test_text_that_yaml_forbids_is_told(shop: Path) -> None:
     """A control character, as editors sometimes leave one, is an error in the file."""
     (shop / "deployment.yaml").write_text(f"{(shop / 'deployment.yaml').read_text()}\x07")
-    with pytest.raises(BadInput, match="is not YAML"):
+    with pytest.raises(BadInput, match="is not valid YAML"):
         load_path(shop)
 
 
@@ -273,6 +276,6 @@ def test_many_unknown_names_are_counted(shop: Path, tondo: Any) -> None:
     many = [text.replace("name: fraud", f"name: d{n}").replace("shop.fraud", "x") for n in range(9)]
     (shop / "deployment.yaml").write_text("---\n".join(many))
     warnings = tondo("plan", shop, "-o", "json").data["warnings"]
-    assert warnings.pop(0).startswith("Deployment/d1 and 7 more will answer no requests")
+    assert warnings.pop(0).startswith("Deployment/d1 and 7 more will receive no requests")
     assert len(warnings) == 6
-    assert warnings[-1] == "4 more resources name others which do not exist"
+    assert warnings[-1] == "4 more resources have unresolved references"

@@ -50,9 +50,9 @@ def test_only_code_is_sent(project: Path, tmp_path: Path) -> None:
 
 def test_a_large_project_is_not_sent(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The largest file is named, as it is probably data."""
-    monkeypatch.setattr(sending, "_LARGEST", 30)
+    monkeypatch.setattr(sending, "_MAX_BYTES", 30)
     (project / "big").write_bytes(bytes(31))
-    with pytest.raises(BadInput, match="can be sent") as refused, packed(project):
+    with pytest.raises(BadInput, match="the limit is") as refused, packed(project):
         pass
     assert "such as big" in refused.value.hint
 

@@ -138,7 +138,7 @@ def test_conditions_that_can_never_hold(shop: Path, tondo: Tondo, condition: str
     add(shop, "more.yaml", chain(f"when: {condition}"))
     ran = tondo("apply", shop, "--yes")
     assert ran.code != 0
-    assert "can never hold" in ran.err
+    assert "can never match" in ran.err
 
 
 def test_a_correct_chain_has_no_warnings(shop: Path, tondo: Tondo) -> None:

@@ -218,7 +218,7 @@ def test_events_are_limited_while_the_lake_is_down(
     with pytest.raises(OverQuota):
         shop.push(1)
     shop.restart()
-    with pytest.raises(Unavailable, match="cannot be checked"):
+    with pytest.raises(Unavailable, match="cannot check the quota"):
         shop.push(1)
 
 
@@ -234,7 +234,7 @@ def test_events_take_space_before_and_after_they_land(shop: Shop) -> None:
     assert shop.used() == (1_000, in_lake)
     shop.limit(stored_gb=in_lake / 2e9)
     shop.restart()
-    with pytest.raises(Conflict, match="Waiting does not help"):
+    with pytest.raises(Conflict, match="Retrying will not help"):
         shop.push(1)
 
 

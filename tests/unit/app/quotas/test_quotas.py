@@ -49,10 +49,10 @@ def test_a_project_gets_no_more_deployments_than_it_may_have() -> None:
     quota = _quota(deployments=2)
     two, three = _deployments(2), _deployments(3)
     plan(_stored(quota, *two), _deployments(2, "other"))
-    with pytest.raises(DefinitionError, match=r"may have 2 deployments \(Quota/teams\).* have 3"):
+    with pytest.raises(DefinitionError, match=r"limited to 2 deployments \(Quota/teams\).* have 3"):
         plan(_stored(quota, *two), three)
     lowered = plan(_stored(*three), [quota])
-    assert "project shop has 3 deployments, Quota/teams allows fewer" in lowered.warnings
+    assert "project shop has 3 deployments, more than Quota/teams allows" in lowered.warnings
     changed = make("Deployment", "shop.0", {"family": "shop.0", "deadline": "1s"}, project="shop")
     assert not plan(_stored(quota, *three), [changed]).empty
 
@@ -63,19 +63,19 @@ def test_no_project_takes_everything() -> None:
     about = {"event_time": "at", "event_id": "id", "schema": schema}
     clicks = Source("clicks", table="lake.clicks", stream="clicks", partitions=300, **about)
     made = replace(of_definition(clicks), project="shop")
-    with pytest.raises(DefinitionError, match="may have 256 partitions"):
+    with pytest.raises(DefinitionError, match="limited to 256 partitions"):
         plan([], [made])
     quota = _quota(partitions=400, sources=1)
     assert not plan(_stored(quota), [made]).empty
     more = replace(of_definition(replace(clicks, name="views", partitions=1)), project="shop")
-    with pytest.raises(DefinitionError, match=r"may have 1 sources \(Quota/teams\)"):
+    with pytest.raises(DefinitionError, match=r"limited to 1 sources \(Quota/teams\)"):
         plan(_stored(quota, made), [more])
 
 
 def test_a_quota_can_keep_projects_from_the_first_tier() -> None:
     """One that has it already keeps it, but none rises above the limit."""
     quota, first = _quota(tier=2), make("Project", "shop", {"tier": 1})
-    with pytest.raises(DefinitionError, match=r"may have tier 2 at best \(Quota/teams\), not 1"):
+    with pytest.raises(DefinitionError, match=r"limited to tier 2 \(Quota/teams\), not 1"):
         plan(_stored(quota), [first])
     plan(_stored(quota, first), [make("Project", "shop", {"tier": 1, "owner": "ann"})])
     plan(_stored(quota), [make("Project", "shop", {"tier": 2})])
@@ -139,7 +139,7 @@ def test_trainings_wait_for_their_quota(platform: Platform) -> None:
     _trained(platform, 1, "Running", 0, limits)
     assert TrainingQuotas(platform).over(FAMILY) == ""
     _trained(platform, 2, "Running", 0)
-    assert "2 of 2 trainings are running" in TrainingQuotas(platform).over(FAMILY)
+    assert "2 of 2 training runs are active" in TrainingQuotas(platform).over(FAMILY)
     for ago in (1, 2):
         _trained(platform, ago, "Succeeded", 3_600)
     _trained(platform, 31 * DAY, "Succeeded", 36_000)
@@ -153,7 +153,7 @@ def test_trainings_wait_for_their_quota(platform: Platform) -> None:
 def test_a_training_beyond_the_quota_does_not_start(platform: Platform) -> None:
     """Whoever asks is told by which quota, and what to do."""
     _trained(platform, 1, "Succeeded", 1, _quota(trainings=0))
-    with pytest.raises(Conflict, match="0 of 0 trainings") as refused:
+    with pytest.raises(Conflict, match="0 of 0 training runs") as refused:
         refuse_over_quota(platform, FAMILY, "new")
     assert "operator" in refused.value.hint
 
@@ -166,7 +166,7 @@ def test_a_run_on_record_takes_no_quota_from_itself(platform: Platform, others: 
     with Catalog(platform.home.catalog, ManualClock(NOW)) as catalog:
         catalog.write([Put(_quota(trainings=others + 1), 0)])
     refuse_over_quota(platform, FAMILY, f"{FAMILY}-20270115-080000-{1:08x}")
-    with pytest.raises(Conflict, match="trainings are running"):
+    with pytest.raises(Conflict, match="training runs are active"):
         refuse_over_quota(platform, FAMILY, "another")
 
 
@@ -186,7 +186,7 @@ def test_a_quota_shows_what_is_used(platform: Platform) -> None:
 
 def test_a_project_without_a_project_resource_has_the_default_tier() -> None:
     """So that leaving out project.yaml does not get around a quota."""
-    with pytest.raises(DefinitionError, match=r"may have tier 4 at best \(Quota/teams\), not 3"):
+    with pytest.raises(DefinitionError, match=r"limited to tier 4 \(Quota/teams\), not 3"):
         plan(_stored(_quota(tier=4)), _deployments(1))
 
 
@@ -196,7 +196,7 @@ def test_deleting_a_project_cannot_raise_its_tier(tondo: Tondo, applied: Path) -
         project = catalog.get("Project", "shop")
         last = replace(project.resource, spec={**project.resource.spec, "tier": 4})
         catalog.write([Put(last, project.version), Put(_quota(tier=4), 0)])
-    assert "may have tier 4 at best" in tondo("delete", "Project/shop", "--yes").err
+    assert "limited to tier 4" in tondo("delete", "Project/shop", "--yes").err
 
 
 def test_default_monitors_take_no_quota() -> None:
@@ -207,5 +207,5 @@ def test_default_monitors_take_no_quota() -> None:
     own = [replace(default, name=name, labels={}) for name in ("one", "two")]
     assert not plan(current, own[:1]).empty
     for too_many in (own, [replace(each, labels=default.labels) for each in own]):
-        with pytest.raises(DefinitionError, match="may have 1 monitors"):
+        with pytest.raises(DefinitionError, match="limited to 1 monitors"):
             plan(current, too_many)

@@ -27,7 +27,7 @@ class Goes:
         """The deployment, once."""
         self.looks -= 1
         if self.looks < 0:
-            raise NotFound("there is no Deployment 'fraud'")
+            raise NotFound("Deployment 'fraud' not found")
         return FRAUD
 
     def status(self) -> list[dict[str, str]]:
@@ -41,7 +41,7 @@ def test_a_deployment_is_deleted_when_its_model_no_longer_answers() -> None:
     goes = Goes(rows=2)
     wait_until_deleted(goes.look, goes.status, 60)
     assert goes.rows == -1
-    with pytest.raises(Unavailable, match="f still answers"):
+    with pytest.raises(Unavailable, match="f is still serving"):
         wait_until_deleted((late := Goes(rows=9)).look, late.status, 0.6)
     with pytest.raises(Unavailable, match="Deployment/fraud still exists"):
         wait_until_deleted(lambda: FRAUD, list, 0)

@@ -60,7 +60,7 @@ def test_runs_and_versions_have_costs(
     monkeypatch.setenv("TONDO_TRAINING_CPU_HOUR_PRICE", "36")
     monkeypatch.chdir(project)
     empty = tondo("train", "shop.returned", "--local", "--set", "train_until=2026-07-01T00:00:00Z")
-    assert "no labelled rows" in empty.err
+    assert "no labeled rows" in empty.err
     (run,) = tondo("runs", "list", "--where", "cost>0", "-o", "json").data
     assert (run["phase"], run["cpuSeconds"] > 0, run["gpuSeconds"]) == ("Failed", True, 0)
     assert run["cost"] == pytest.approx(run["cpuSeconds"] / 100, rel=0.01)

@@ -59,7 +59,9 @@ def test_text_behind_an_expression_is_watched(store, tmp_path):
     assert (column["outside"], column["missing"]) == (0.25, 0.2)
     shutil.rmtree(tmp_path / "home/training-sets")
     result = store.check_monitor("watch", until="2025-06-05T00:00:00Z")
-    assert result["leftOut"] == ["form__zip could not be compared: the training rows are gone"]
+    assert result["leftOut"] == [
+        "form__zip could not be compared: the training rows no longer exist"
+    ]
 
 
 def test_a_narrower_spine_is_pointed_out(store, tmp_path):

@@ -107,8 +107,8 @@ def test_a_try_on_a_sample_registers_nothing(tondo: Tondo, model: Path) -> None:
 def test_a_run_without_rows_fails_with_its_reason(tondo: Tondo, model: Path) -> None:
     """An empty period ends the run before anything is joined, and the record says why."""
     failed = tondo("train", "shop.fraud", "--local", "--set", "train_until=1356998400000000")
-    assert "the train period has no labelled rows" in failed.err
+    assert "the train period has no labeled rows" in failed.err
     (run,) = tondo("runs", "list", "-o", "json").data
     assert run["phase"] == "Failed"
-    assert "the train period has no labelled rows" in run["message"]
+    assert "the train period has no labeled rows" in run["message"]
     assert not Platform(load_settings(None)).home.training_sets.exists()

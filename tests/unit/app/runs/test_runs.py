@@ -150,7 +150,7 @@ def test_a_backfill_makes_each_version_once(platform: Platform, tondo: Any) -> N
     (project / "monthly.yaml").write_text(MONTHLY)
     assert tondo("apply", project / "monthly.yaml", "--yes").code == 0
     backfill = ("runs", "backfill", "monthly", "2026-11-15Z/2026-12-15Z", "--yes", "-o", "json")
-    assert "Give it a RollingSplit" in tondo(*backfill).err
+    assert "Use a RollingSplit" in tondo(*backfill).err
 
     model.write_text(fixed + ROLLING)
     (made,) = tondo(*backfill).data

@@ -102,7 +102,7 @@ def test_a_signature_that_swaps_named_columns_gets_a_remark(
     with tried_here():
         ran = tondo("models", "import", "shop.fraud", folder, "-o", "json")
     assert ran.data["value"] > 0.8
-    assert "MLflow answers differently" in " ".join(ran.data["remarks"])
+    assert "MLflow predicts differently" in " ".join(ran.data["remarks"])
 
 
 def test_an_archive_of_data_has_no_pickle(tmp_path: Path) -> None:

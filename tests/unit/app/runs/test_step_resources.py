@@ -101,7 +101,7 @@ def test_a_step_past_its_limit_is_ended(stepper: Stepper, limit: Resources, what
 def test_what_no_node_has_is_refused(needed: Resources, what: str) -> None:
     """The error names the step, what it asks for, and what the nodes have."""
     model = flights_model(step_resources={"evaluate": needed})
-    with pytest.raises(BadInput, match=f"the step evaluate asks for .*{what}") as caught:
+    with pytest.raises(BadInput, match=f"the step evaluate requires .*{what}") as caught:
         check_fit(model, [SMALL, LARGE, SPOT])
     assert "1 GPU (A10G), 64 GB; 8 CPUs, 32 GB" in caught.value.hint
 

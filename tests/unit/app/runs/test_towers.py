@@ -218,8 +218,8 @@ def test_what_was_bought_suffices_to_learn_taste(tmp_path: Path) -> None:
     ("changes", "what", "hint"),
     [
         ({"items": ["itme"]}, "items has 'itme', which is neither a view nor a column", "item"),
-        ({"items": ["user", "item", "now"]}, "no column is left for the query", "Name the views"),
-        ({"service": "compared"}, "need the same item_id", "leave out columns that compare"),
+        ({"items": ["user", "item", "now"]}, "no column is left for the query", "List the item's"),
+        ({"service": "compared"}, "need the same item_id", "remove columns that compare"),
     ],
 )
 def test_sides_that_cannot_be_told_apart_are_refused(
@@ -274,7 +274,7 @@ def test_a_side_is_served_and_predicted_by_its_own_keys(
     SpoolCommitter(platform.home.spool, LakePredictions(platform.lake())).commit()
     checked = check(platform, LIBRARY, "pairs", lambda *_: None)
     assert (checked["rows"], checked["mismatches"]) == (len(ITEMS), 0)
-    with pytest.raises(BadInput, match="numbers of an embedding"):
+    with pytest.raises(BadInput, match="cannot explain an embedding"):
         explain(platform, "r")
     with pytest.raises(BadInput, match="cannot be compressed"):
         compress(platform, version, None, False, lambda *_: None)

@@ -78,7 +78,7 @@ def test_without_room_for_a_gap_subjects_stay_together(draft: Drafter, random: R
     shared = np.tile(np.arange(24) // 12 == 0, (150, 1)) ^ (random.random((150, 24)) < 0.02)
     project = draft({"machines": panel(random, shared)})
     assert "TimeSplit" in project.split
-    assert "Check: y stays alike" in project.said
+    assert "Check: y is similar" in project.said
 
 
 def test_lasting_differences_between_subjects_need_no_gap(draft: Drafter, random: Random) -> None:

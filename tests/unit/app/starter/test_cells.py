@@ -162,7 +162,7 @@ def test_a_second_column_with_the_same_keys_is_offered(draft: Drafter, random: R
     }
     assert "add --link flights.origin=airports.faa." in draft(tables).said
     said = draft(tables, link="flights.origin=airports.faa").said
-    for line in ("each origin from airports", "each dest from airports", "what weather had"):
+    for line in ("each origin from airports", "each dest from airports", "history of weather"):
         assert line in said
 
 

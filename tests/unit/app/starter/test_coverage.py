@@ -39,7 +39,7 @@ def test_expired_versions_are_reported_and_the_hint_works(tmp_path):
     plans = pd.concat([plans, versions("2020-06-30", "2099").assign(discount=np.nan)])
     output = run_init(tmp_path / "b", orders=orders, plans=plans)
     assert "has passed" not in output
-    assert "knows discount" in output
+    assert "include discount" in output
 
 
 @pytest.mark.parametrize("form", ["FY{0}", "Q3 FY{0}", "20{0}/{1}", "Fall 20{0}", "FY20{0}-P03"])

@@ -79,7 +79,7 @@ def test_a_fraction_among_ids_is_named(tmp_path: Path, orders: pd.DataFrame, kin
     getattr(orders, f"to_{kind}")(tmp_path / f"orders.{kind}", index=False)
     text = output(tmp_path)
     assert "12.5" in text
-    assert kind == "parquet" or "had for the same customer_id" in text
+    assert kind == "parquet" or "history of orders for the same customer_id" in text
 
 
 @pytest.mark.parametrize("folder", ["", "orders"])

@@ -194,7 +194,7 @@ def test_a_random_split_prefers_columns_without_gaps(tmp_path):
         weight=np.random.default_rng(2).random(600)
     )
     orders.loc[:2, "weight"] = None
-    assert "Not learned from" not in run_init(tmp_path, orders=orders)
+    assert "Excluded from training" not in run_init(tmp_path, orders=orders)
 
 
 @pytest.mark.parametrize("table", ["orders", "export"])

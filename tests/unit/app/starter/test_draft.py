@@ -78,7 +78,7 @@ def test_files_may_be_named_as_a_shell_expands_them(tondo: Tondo, tmp_path: Path
     assert one == two
     refused = tondo("init", tmp_path / "three", *files)
     assert (refused.code, (tmp_path / "three").exists()) == (2, False)
-    assert "Name your files with --data." in refused.err
+    assert "Pass your files with --data." in refused.err
 
 
 def test_related_tables_become_features(tondo: Tondo, tmp_path: Path) -> None:
@@ -141,7 +141,7 @@ def check(tondo: Tondo, project: Path) -> None:
     ("options", "what"),
     [
         (("--predict", "return"), "Did you mean returned"),
-        (("--predict", "order_id"), "800 different texts"),
+        (("--predict", "order_id"), "800 distinct strings"),
         ((), "--predict COLUMN: "),
         (("--predict", "country", "--ahead", "1d"), "customers has no time"),
     ],

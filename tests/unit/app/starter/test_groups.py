@@ -145,6 +145,6 @@ def test_readings_are_linked_by_their_site(draft: Drafter, random: Random) -> No
         "wind": random.normal(size=600),
     }
     assert (
-        "what weather had for the same origin"
+        "history of weather for the same origin"
         in draft({"flights": flights, "weather": weather}).said
     )

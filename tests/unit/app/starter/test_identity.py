@@ -43,7 +43,7 @@ def test_equal_lines_are_a_question(draft: Drafter, random: Random) -> None:
     """Unless chance explains them."""
     tables = shop(random)
     said = draft(tables).said
-    assert "which may be chance. All count" in said
+    assert "possibly by chance. All count" in said
     assert "duplicate row" not in said
     lines = tables["order_items"] = with_copies(tables["order_items"], 0.1)
     assert "score are wrong: add --duplicates order_items=drop" in draft(tables).said

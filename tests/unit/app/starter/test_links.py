@@ -37,7 +37,7 @@ def test_row_counters_do_not_link(draft: Drafter, random: Random, counter: str, 
     main = {counter: random.permutation(ROWS), **loans(random, member_id=members)}
     people = {counter: range(ROWS), "member_id": members, "age": random.integers(9, 90, ROWS)}
     said = draft({"loans": main, "people": people}).said
-    assert "knows age of each member_id from people" in said
+    assert "include age of each member_id from people" in said
     assert f"each {counter}" not in said
 
 
@@ -106,7 +106,7 @@ def test_facts_of_the_same_moment_are_known(draft: Drafter, random: Random) -> N
     """Although their table also is the reader's history."""
     tables = library(random)
     project = draft(tables)
-    assert "what loans had for the same reader_id" in project.said
+    assert "history of loans for the same reader_id" in project.said
     joined = project.load().join(pd.DataFrame(tables["fees"]), "y_inputs", time="paid_at")
     assert joined["loan_facts__pages"].to_pylist() == list(tables["loans"]["pages"])
 

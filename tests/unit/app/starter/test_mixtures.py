@@ -103,7 +103,7 @@ def test_other_week_numbers_than_iso_get_a_check(tmp_path: Path, year: str, week
     rows = events(300, "W")
     dates = rows.pop("date").dt
     rows = rows.assign(year=dates.strftime(year).astype(int), week=dates.strftime(week).astype(int))
-    assert ("which is no ISO week" in output(tmp_path, sales=rows)) == (year != "%G")
+    assert ("which is not an ISO week" in output(tmp_path, sales=rows)) == (year != "%G")
 
 
 @pytest.mark.parametrize("first_month", [1, 4, 10])

@@ -43,7 +43,7 @@ def test_skipped_columns_of_linked_tables_are_named(
 def test_rows_that_are_equal_by_chance_are_mentioned(draft: Drafter, random: Random) -> None:
     """They all count."""
     said = draft({"votes": {name: random.integers(0, 2, ROWS) for name in "aby"}}).said
-    assert "892 rows that equal an earlier one, which may be chance. All count" in said
+    assert "892 rows that equal an earlier one, possibly by chance. All count" in said
 
 
 def test_the_hint_for_a_daily_table_works(draft: Drafter, random: Random) -> None:

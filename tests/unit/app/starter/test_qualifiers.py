@@ -19,7 +19,7 @@ from tondo.features.reading.format import Format
         ("payments", "paid_in", ["USD", "JPY"], "mix units"),
         ("orders", "uom", ["box", "piece"], "mix units"),
         ("payments", "kind", ["Debit", "Credit"], "need opposite signs"),
-        ("payments", "state", ["paid", "voided"], "leave out the 'voided' rows"),
+        ("payments", "state", ["paid", "voided"], "exclude the 'voided' rows"),
         ("payments", "meter", np.arange(600) ** 1.1, "running total"),
         ("customers", "home", ["Asia/Tokyo", "Europe/Rome"], "seems to be a time zone"),
         ("customers", "spent_2020_03", [1, 2, 3], "may describe a time after"),

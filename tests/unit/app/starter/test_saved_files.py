@@ -258,7 +258,7 @@ def test_the_project_ingests_its_files_as_they_were_drafted(tmp_path: Path) -> N
     store.apply(tmp_path / "trips")
     report = store.ingest("bookings", tmp_path / "trips" / "data" / "bookings")
     assert (report["rows"], report["malformed"]) == (240, 0)
-    assert "left out row 81 with totals" in " ".join(report["remarks"])
+    assert "skipped row 81 with totals" in " ".join(report["remarks"])
 
 
 @pytest.mark.parametrize(
@@ -275,7 +275,7 @@ def test_the_project_ingests_its_files_as_they_were_drafted(tmp_path: Path) -> N
         ("age", "is in several tables"),
         ("Price", "matches several columns"),
         ("Fee ($)", "too similar to 'Fee (€)'"),
-        ("Height", "there is no column"),
+        ("Height", "column 'Height' not found"),
     ],
 )
 def test_a_column_is_found_as_the_header_spells_it(

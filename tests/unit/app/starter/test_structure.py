@@ -56,7 +56,7 @@ def test_a_weak_link_is_named_and_its_hint_works(
     hint = re.search(r"Not used: readers, .* add (--link \S+=readers\.id)", unsure.err)
     assert hint, unsure.err
     linked = tondo("init", tmp_path / "two", *options, *shlex.split(hint[1]))
-    assert "knows age of each holder from readers" in linked.err
+    assert "include age of each holder from readers" in linked.err
     assert not Draft(tmp_path / "two", "").reads("holder")
 
 
@@ -119,7 +119,7 @@ def test_keys_without_common_values_are_reported(
         ({"link": "reader_id=loans.pages"}, "two different tables"),
         ({"link": "lent_at=readers.id"}, "cannot be a key"),
         ({"key": "y"}, "the column to predict"),
-        ({"key": "raeder_id"}, "there is no column"),
+        ({"key": "raeder_id"}, "column 'raeder_id' not found"),
         ({"time": "pages,"}, "time"),
     ],
 )
@@ -203,7 +203,7 @@ def test_sessions_are_events_and_not_versions(draft: Drafter, random: np.random.
         "end_time": days(start + 0.02),
     }
     main = loans(random, reader_id=random.integers(0, 200, ROWS))
-    assert "what sessions had" in draft({"loans": main, "sessions": sessions}).said
+    assert "history of sessions" in draft({"loans": main, "sessions": sessions}).said
 
 
 def test_a_later_time_of_a_parent_is_left_out(draft: Drafter, random: np.random.Generator) -> None:
@@ -276,7 +276,8 @@ def test_other_spellings_of_links(
     readers["age"] = [number % 70 + 0.5 for number in readers[theirs]]
     main = loans(random, **{ours: random.integers(0, 200, ROWS)})
     assert (
-        f"knows age of each {ours} from readers" in draft({"loans": main, "readers": readers}).said
+        f"include age of each {ours} from readers"
+        in draft({"loans": main, "readers": readers}).said
     )
 
 

@@ -110,7 +110,7 @@ def test_concurrent_periods_are_reported(tmp_path):
         tmp_path / "a", orders=make_orders(), plans=plans
     )
     output = run_init(tmp_path / "b", orders=make_orders(), plans=plans.drop(columns="valid_to"))
-    assert "knows what plans had" in output
+    assert "use the history of plans" in output
 
 
 def test_dates_among_times_count_from_the_end_of_their_day(tmp_path):

@@ -68,7 +68,7 @@ def test_the_answer_has_decisions_about_local_times(platform: Platform) -> None:
     events = [{"id": "a", "at": f"2025-11-02 0{hour}:30"} for hour in (0, 1)]
     assert "remarks" not in push(intake, events[0], "clock")
     (remark,) = push(intake, events, "clock")["remarks"]
-    assert remark.endswith("the earlier moment was taken in 1 of the rows")
+    assert remark.endswith("the earlier time was used in 1 of the rows")
 
 
 def test_one_bad_event_refuses_all(platform: Platform) -> None:
@@ -96,7 +96,7 @@ def test_a_partition_that_somebody_else_has(platform: Platform) -> None:
     intake, other = EventIntake(platform), platform.event_log("taps", 2)
     other.append(0, [{}])
     other.append(1, [{}])
-    with pytest.raises(Unavailable, match="already appends"):
+    with pytest.raises(Unavailable, match="already appending"):
         push(intake, taps(20))
     close: Callable[[], None] = other.close  # type: ignore[attr-defined]
     close()
@@ -113,7 +113,7 @@ def test_a_source_is_as_it_is_defined_now(platform: Platform) -> None:
     """A column that was applied is taken from then on."""
     intake = EventIntake(platform)
     more = {**taps(1)[0], "amount": 1.5}
-    with pytest.raises(BadInput, match="no field 'amount'"):
+    with pytest.raises(BadInput, match="unknown field 'amount'"):
         push(intake, more)
     changed = TAPS.with_schema({**TAPS.columns, "amount": "float"})
     with platform.catalog_writer("a test") as catalog:

@@ -39,7 +39,7 @@ class NoWriter:
     ("source", "status", "message"),
     [
         ("still", 404, "has no stream"),
-        ("unknown", 404, "there is no Source"),
+        ("unknown", 404, "Source 'unknown' not found"),
         ("topic", 409, "come from kafka://"),
         ("taps", 503, "is not running"),
     ],

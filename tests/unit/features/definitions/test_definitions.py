@@ -90,7 +90,7 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
     "needs a list of numbers": (lambda: f.approx_quantiles(delay, ["p50"]), "[0.5, 0.9]"),
     "top_k(k=None)": (lambda: f.top_k(delay, k=None), "k >= 1"),
     "v:asked: query_time()": (lambda: view(f.mean(f.query_time() - at)), "derived"),
-    "v:asked: there is no column 'dely'": (lambda: view(f.mean(f.col("dely"))), "delay"),
+    "v:asked: column 'dely' not found": (lambda: view(f.mean(f.col("dely"))), "delay"),
     # Types.
     "v:asked: > mixes float and time": (lambda: view(f.count().where(at > 1.5)), "seconds"),
     "v:asked: - mixes int and list": (lambda: view(f.ref("few") - 1), "single values"),
@@ -98,7 +98,7 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
                                              schema={"at": datetime, "n": float}), "int or str"),
     "'delay' is of type float": (lambda: replace(LANDINGS, event_id=("n", "delay")), "int or str"),
     "'row' is not in its schema": (lambda: replace(LANDINGS, event_id=["n", "row"]), "columns"),
-    "event_id= names no column, or one twice": (lambda: replace(LANDINGS, event_id=["n", "n"]),
+    "event_id= is empty or has a duplicate": (lambda: replace(LANDINGS, event_id=["n", "n"]),
                                                 "once"),
     # Things of another kind.
     "schema=['at'] is a list": (lambda: replace(LANDINGS, schema=["at"]), "Mapping"),
@@ -108,9 +108,9 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
     "views=None is a NoneType": (lambda: f.FeatureService("s", None), "tuple or list"),
     "key='other' is a str": (lambda: view(f.count()).as_("role", key="other"), "Mapping"),
     # What only shows among all definitions.
-    "service 's': there is no view 'w'": (lambda: library(f.FeatureService("s", ["w:*"])), "v"),
+    "service 's': view 'w' not found": (lambda: library(f.FeatureService("s", ["w:*"])), "v"),
     "service 's': 'v' is not a feature": (lambda: library(f.FeatureService("s", ["v"])), "v"),
-    "v@0123456789ab is not known": (lambda: library(f.FeatureService("s", ["v@0123456789ab:few"])),
+    "v@0123456789ab not found": (lambda: library(f.FeatureService("s", ["v@0123456789ab:few"])),
                                     "fingerprints of v"),
     "r:asked: v has no feature 'x'": (lambda: library(asked(f.ref("v:x"))), "asked, few"),
     "r:asked: > mixes float and time": (lambda: library(asked(f.ref("v:asked") > f.col("limit"))),
@@ -158,7 +158,7 @@ def test_a_request_view_may_read_what_only_a_service_names() -> None:
     """``ref('before:few')`` is right where a service gives the view that role."""
     before = view(f.last(at)).as_("before", key={"carrier": "last_carrier"})
     reads = asked(f.ref("before:few").is_null())
-    with pytest.raises(DefinitionError, match="no view 'before'"):
+    with pytest.raises(DefinitionError, match="view 'before' not found"):
         library(reads)
     library(reads, f.FeatureService("s", [before, reads]))
 

@@ -75,7 +75,7 @@ def test_files_and_streams_agree(tmp_path: Path, keep: bool) -> None:
     assert lake.scan("lake.sales")["amount"].to_pylist() == accepted
     assert block.accepted["amount"].to_pylist() == accepted
     assert (report.rows, report.refused) == (len(accepted), 5 - len(accepted))
-    assert any("but are kept" in remark for remark in report.remarks) == keep
+    assert any("but were loaded" in remark for remark in report.remarks) == keep
 
 
 def test_rules_do_not_change_what_a_view_means() -> None:
@@ -93,8 +93,8 @@ def test_rules_do_not_change_what_a_view_means() -> None:
     ("rules", "said"),
     [
         ({"x": col("amount") + 1}, "not a condition"),
-        ({"x": col("amnt") > 1}, "no column 'amnt'"),
-        ({"x": query_time() > col("at")}, "time of a request"),
+        ({"x": col("amnt") > 1}, "column 'amnt' not found"),
+        ({"x": query_time() > col("at")}, "the request time"),
     ],
     ids=["a number", "no such column", "the time"],
 )
@@ -121,12 +121,12 @@ def test_broken_rules_raise_an_alert(tondo: Tondo, tmp_path: Path) -> None:
         return [alert.text for alert in expectation_alerts(platform)]
 
     assert load("1.csv", *range(20), -1) == []
-    assert load("2.csv", -2, -3) == ["4 of 23 rows of the last day are not as expected (eta)"]
+    assert load("2.csv", -2, -3) == ["4 of 23 rows in the last day violated expectations (eta)"]
     clock = platform.clock.now() + hours(30)
     later = open_platform()
     object.__setattr__(later, "clock", type("Later", (), {"now": lambda _: clock})())
     (alert,) = expectation_alerts(later)
     assert (
-        "0 rows arrived in the last day, not 3 to 9; no row has arrived for more than 2h"
+        "0 rows arrived in the last day, expected 3 to 9; no row has arrived for more than 2h"
         in alert.text
     )

@@ -48,7 +48,7 @@ def test_facts_hold_until_others_replace_them(tondo: Tondo, tmp_path: Path) -> N
     project.mkdir()
     (project / "definitions.py").write_text(DEFINITIONS)
     plan = tondo("apply", project, "--yes").out
-    assert "has always been valid" in plan
+    assert "valid for all past times" in plan
     now = datetime.now(UTC)
     times = [datetime(1950, 1, 1, tzinfo=UTC), now, now + timedelta(days=2)]
     csv.write_csv(pa.table({"id": ["a"] * 3, "event_time": times}), spine)
@@ -127,7 +127,7 @@ def test_times_cannot_be_taken_for_facts(tmp_path: Path) -> None:
         lake.create(source_table(replace(dated, table="lake.facts")))
     with pytest.raises(DefinitionError, match="splits its rows by time"):
         replace(RISK, split=TimeSplit((0, 1), (1, 2), (2, 3)))
-    with pytest.raises(BadInput, match="does not say when"):
+    with pytest.raises(BadInput, match="has no time column"):
         spine_table(RISK, lake)
-    with pytest.raises(BadInput, match="no range"):
+    with pytest.raises(BadInput, match="cannot replace a time range"):
         replace_range(lake, CUSTOMERS, [], (0, 1))

@@ -81,10 +81,10 @@ def test_an_earlier_meaning_keeps_the_features_that_it_was_joined_with() -> None
 @pytest.mark.parametrize(
     ("options", "what"),
     [
-        ({"joins": ["prices"]}, "joins= has a str"),
+        ({"joins": ["prices"]}, "joins= contains a str"),
         ({"joins": [PRICES, PRICES]}, "'prices' twice"),
         ({"joins": [taste(seen())]}, "itself computed from joined rows"),
-        ({"joins": [RECENT], "keep": days(29)}, "removes events"),
+        ({"joins": [RECENT], "keep": days(29)}, "deletes events"),
         ({"schema": {"user": str, "at": "time"}}, "no such column"),
         ({"schema": SEEN | {"item": str}}, "item: int, but have str"),
         ({"schema": SEEN | {"prices__n": int}}, "both a column and a joined feature"),

@@ -72,7 +72,7 @@ def test_other_lists_are_refused(wrong: Any) -> None:
     [
         (f.mean(f.col("embedding")), "mean does not accept the type list<float>", "last"),
         (f.distinct(f.col("tags")), "distinct does not accept the type list<str>", "count"),
-        (f.last(f.col("embedding"), k=3), "would be a list of lists", "Leave out k="),
+        (f.last(f.col("embedding"), k=3), "would be a list of lists", "Remove k="),
         (f.count().by("tags"), "cannot group by a column of type list<str>", "Group by"),
     ],
 )

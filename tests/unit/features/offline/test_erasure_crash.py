@@ -157,7 +157,7 @@ def test_a_log_that_others_append_to_is_not_erased(tmp_path: Path) -> None:
     clock = ManualClock(1)
     one, two = (EmbeddedLog(tmp_path, 1, clock) for _ in range(2))
     one.append(0, [{"key": KEY}])
-    with pytest.raises(Conflict, match="already appends"):
+    with pytest.raises(Conflict, match="already appending"):
         two.erase({0: [0]})
     assert one.erase({0: [0]}) == 1
     assert two.append(0, [{"n": 1}]) == 2

@@ -286,7 +286,7 @@ def test_a_missing_file_is_not_found(lake: Lake, tmp_path: Path) -> None:
         take(lake, tmp_path / "nowhere.csv")
     assert str(tmp_path) in error.value.hint
     (tmp_path / "empty").mkdir()
-    with pytest.raises(BadInput, match="there is no file in"):
+    with pytest.raises(BadInput, match="no files found in"):
         take(lake, tmp_path / "empty")
     (tmp_path / "empty" / "notes.md").touch()
     with pytest.raises(BadInput, match=r"notes\.md cannot be read"):

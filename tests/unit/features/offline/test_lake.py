@@ -109,7 +109,7 @@ def test_many_appends_keep_few_manifests(lake: IcebergLake) -> None:
 
 def test_a_table_without_a_namespace_is_refused() -> None:
     """Table names have two parts, and the error shows how."""
-    with pytest.raises(BadInput, match="cannot name a lake table"):
+    with pytest.raises(BadInput, match="is not a valid table name"):
         TableSpec("events", SCHEMA)
 
 

@@ -167,7 +167,7 @@ def test_an_empty_spine_is_one_empty_part(plan: ServicePlan, tmp_path: Path) -> 
 
 def test_a_missing_spine_is_not_found(plan: ServicePlan, tmp_path: Path) -> None:
     """A path that leads nowhere is said to."""
-    with pytest.raises(NotFound, match="there is no file"):
+    with pytest.raises(NotFound, match=r"file .* not found"):
         list(spine_parts(tmp_path / "nowhere.parquet", plan, "event_time"))
 
 
@@ -199,7 +199,7 @@ def test_a_failing_output_leaves_the_old_one(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("name", "told"),
-    [("out.txt", "not a known file"), ("no/out.csv", "no folder"), ("f.csv", "is a folder")],
+    [("out.txt", "not a known file"), ("no/out.csv", "folder not found"), ("f.csv", "is a folder")],
 )
 def test_an_impossible_output_is_refused_at_once(tmp_path: Path, name: str, told: str) -> None:
     """A wrong suffix, a missing folder or a folder is told before the work begins."""

@@ -91,7 +91,7 @@ def test_a_node_that_never_gets_the_tables_is_an_error_that_says_so() -> None:
     """It ends with the deadline, and names the command that shows which node it is."""
     session = Session(deque([refused(ReadFailure, LACKS_TABLES)] * 1_000))
     began = time.monotonic()
-    with pytest.raises(Unavailable, match="cannot answer") as caught:
+    with pytest.raises(Unavailable, match="request failed") as caught:
         database(session).rows(READ, ())
     assert DEADLINE_S <= time.monotonic() - began < 10 * DEADLINE_S
     assert "nodetool describecluster" in caught.value.hint
@@ -117,7 +117,7 @@ def test_tables_are_created_only_while_all_nodes_agree(agreed: bool) -> None:
     if agreed:
         create_schema(session, "tondo", ["here"], 3)
     else:
-        with pytest.raises(Unavailable, match="different tables"):
+        with pytest.raises(Unavailable, match="disagree on the schema"):
             create_schema(session, "tondo", ["here"], 3)
     assert created == []
 
@@ -129,7 +129,7 @@ def test_tables_are_created_only_while_all_nodes_agree(agreed: bool) -> None:
 def test_what_would_fail_again_is_not_repeated(error: Exception) -> None:
     """Other failures are told at once."""
     session = Session(deque([error]))
-    with pytest.raises(Unavailable, match="cannot answer"):
+    with pytest.raises(Unavailable, match="request failed"):
         database(session).rows(READ, ())
     assert session.asked == 1
 

@@ -138,7 +138,7 @@ def test_what_a_text_leaves_out_can_be_told(
         (CLEAN.replace("Łucja", "Lucja").encode("cp1252"), "line 3: not UTF-8 text", "Søren"),
         (
             CLEAN.encode() + b"t3,\xff,1,1,t,2024-05-01T08:00:00Z\n",
-            "line 4: a character is broken",
+            "line 4: invalid byte sequence",
             "Correct",
         ),
         (CLEAN + "t3,Ada\n", "row 3: 2 fields instead of 6", "in quotes"),

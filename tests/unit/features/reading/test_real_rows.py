@@ -98,7 +98,7 @@ def test_sums_and_means_are_left_out(tmp_path: Path, end: list[str]) -> None:
     """The numbers are the evidence."""
     found, remarks = read(tmp_path / "a.csv", [*SHOPS, *end])
     assert len(found) == 30
-    assert "left out row 31 with totals" in remarks
+    assert "skipped row 31 with totals" in remarks
 
 
 def test_the_total_of_several_pieces_is_left_out(

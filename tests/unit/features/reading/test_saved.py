@@ -141,7 +141,7 @@ def test_totals_are_left_out_of_workbooks_and_of_files_without_a_schema(tmp_path
     book = write_workbook(tmp_path / "a.xlsx", {"Sales": rows})
     files = WholeFiles.of([data_file(book)], {}, Format())
     assert pa.concat_tables(files.tables())["fee"].to_pylist() == list(range(9))
-    assert files.remarks.texts() == ("a.xlsx: left out row 10 with totals ('Total')",)
+    assert files.remarks.texts() == ("a.xlsx: skipped row 10 with totals ('Total')",)
 
 
 def converted(texts: list[Any], dtype: str, **options: Any) -> list[Any]:

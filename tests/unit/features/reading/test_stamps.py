@@ -71,10 +71,10 @@ def test_numbers_since_1970_stay_as_they_are() -> None:
 @pytest.mark.parametrize(
     ("values", "why"),
     [
-        ([202407080910, 202407090910, 202402300910], "row 3: 202402300910 is not a time"),
+        ([202407080910, 202407090910, 202402300910], "row 3: 202402300910 does not match"),
         ([201107080910], "YYYYMMDDhhmm or as YYMMDDhhmmss"),
         ([20240708091011124.0], "stored as a float"),
-        ([2024070809.0, None], "may count from 1970"),
+        ([2024070809.0, None], "may be a Unix timestamp"),
     ],
 )
 def test_invalid_and_ambiguous_stamps_are_refused(values: list[Any], why: str) -> None:

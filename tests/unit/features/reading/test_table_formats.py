@@ -104,4 +104,4 @@ def test_an_external_folder_gives_the_remarks_of_a_load(tmp_path):
     clock, folder, skipped = table.reading_remarks(table.latest(), list(SCHEMA))
     assert "occurred twice" in clock
     assert "differs from its folder k=a in 2 of the rows" in folder
-    assert "left out k=a/2.parquet.gzip, k=a/_late.parquet." in skipped
+    assert "skipped k=a/2.parquet.gzip, k=a/_late.parquet." in skipped

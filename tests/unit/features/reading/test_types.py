@@ -164,8 +164,8 @@ def test_clocks_that_change_are_told() -> None:
     ]  # fmt: skip
     twice, never = (remarks + Remarks()).texts()
     assert "occurred twice" in twice
-    assert twice.endswith("the earlier moment was taken in 2 of the rows")
-    assert never.endswith("the next moment was taken in 1 of the rows")
+    assert twice.endswith("the earlier time was used in 2 of the rows")
+    assert never.endswith("the next time was used in 1 of the rows")
 
 
 @pytest.mark.parametrize(
@@ -201,7 +201,7 @@ def test_numbers_in_text(text: str, decimal: str | None, expected: float | None)
         ("20,5", "float", ".", "--decimal ,"),
         ("20.5", "float", ",", "--decimal ."),
         ("$5", "float", ".", "units="),
-        ("12,34,567", "float", ".", "with a point"),
+        ("12,34,567", "float", ".", "such as 1.5"),
         ("5.5", "int", ".", "whole number"),
         ("perhaps", "bool", None, "true or false"),
     ],

@@ -209,7 +209,7 @@ def _check_one_save(checkpoint: Checkpoint, number: int) -> None:
 def test_a_file_that_is_no_checkpoint_is_damage(tmp_path: Path) -> None:
     """Bytes that LMDB does not know are refused with a hint, and left alone."""
     (tmp_path / "data.mdb").write_bytes(b"not what was written" * 1_000)
-    with pytest.raises(DamagedData, match="Hint: Remove it"):
+    with pytest.raises(DamagedData, match="Hint: Remove the checkpoint"):
         Checkpoint(tmp_path)
     assert (tmp_path / "data.mdb").read_bytes().startswith(b"not what")
 

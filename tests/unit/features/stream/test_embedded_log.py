@@ -98,7 +98,7 @@ def test_a_second_appender_is_refused(tmp_path: Path) -> None:
         assert process.stdout is not None
         process.stdout.readline()
         log = opened(tmp_path)
-        with pytest.raises(Conflict, match=f"process {process.pid} already appends"):
+        with pytest.raises(Conflict, match=f"process {process.pid} is already appending"):
             log.append(0, rows(7))
         assert log.end(0) == 3
     assert log.append(0, rows(7)) == 4
@@ -150,7 +150,7 @@ def test_a_missing_segment_is_damage(tmp_path: Path) -> None:
         assert reader.read(0, int(second.stem), 1)[0].offset == int(second.stem)
         assert reader.offset_at(0, 0) == int(second.stem)
     third.unlink()
-    with pytest.raises(DamagedData, match="begins with another"):
+    with pytest.raises(DamagedData, match="starts at a different event"):
         opened(tmp_path).read(0, int(second.stem), 40)
 
 

@@ -84,7 +84,7 @@ def test_events_are_read_as_files_are() -> None:
     rows = typed_events(source, events, NOW + DAY).to_pylist()
     assert [row["at"] for row in rows] == [datetime.fromtimestamp(NOW / 1e6, UTC)] * 2
     assert [(row["n"], row["shop.city"]) for row in rows] == [(7, "Oslo"), (8, None)]
-    with pytest.raises(BadInput, match=r"row 1: there is no field 'shop\.town'"):
+    with pytest.raises(BadInput, match=r"row 1: unknown field 'shop\.town'"):
         typed_events(source, [{"at": NOW, "shop": {"town": "Oslo"}}], NOW + DAY)
 
 
@@ -94,7 +94,7 @@ def test_events_are_read_as_files_are() -> None:
         ({"x": "soon"}, "'x', row 2: 'soon' is not float"),
         ({"n": 1.5}, "'n', row 2: 1.5 is not int"),
         ({"n": 2**63}, "'n'"),
-        ({"colour": "red"}, "row 2: there is no field 'colour'"),
+        ({"colour": "red"}, "row 2: unknown field 'colour'"),
         ({"at": "2023-11-14T22:13:20"}, "'at', row 2: '2023-11-14T22:13:20' has no time zone"),
         ({"at": None}, "row 2: 'at' is missing"),
         ({"at": 5}, "'at', row 2: 5 is not time"),

@@ -83,7 +83,7 @@ def test_unknown_schemas_are_misfits_until_registered(
     assert all(PROBLEM in row for (row,) in convert(strays))
     client.register_schema("o", Schema(json.dumps(avro_record("O", id="int", at=MILLIS)), "AVRO"))
     assert convert(strays[:1]) == [[{"id": 1, "at": 1_000}]]
-    assert "left over" in convert([message(b"\0\0\0\0\1\2\2\2")])[0][0][PROBLEM]
+    assert "trailing bytes" in convert([message(b"\0\0\0\0\1\2\2\2")])[0][0][PROBLEM]
 
 
 @pytest.mark.parametrize("status", [200, 401, 403, 404, 429, 500, 503])

@@ -211,10 +211,10 @@ def test_offsets_that_go_back_stop_the_stream(written):
     for size in (written, 10 - written):
         pipeline.topic.produce("good", size)
         pipeline.operate("restart")
-        with pytest.raises(Stopped, match="offsets went back"):
+        with pytest.raises(Stopped, match="offsets moved backward"):
             pipeline.drain()
     for start, error in {
-        "": "went back",
+        "": "moved backward",
         "earliest": "twice",
         "0:99": "0 to 13",
         "x": "not a",
@@ -248,7 +248,7 @@ def test_reused_offsets_cannot_be_ids():
     pipeline.topic.produce("good", 2)
     feed = pipeline.drain()
     pipeline.topic.recreate()
-    with pytest.raises(BadInput, match="look like repeats"):
+    with pytest.raises(BadInput, match="look like duplicates"):
         feed.resume("earliest")
 
 
@@ -384,7 +384,7 @@ def test_a_position_in_the_first_format_is_continued():
 )
 def test_a_wrong_address_is_refused(stream: str) -> None:
     """Before anything connects to it."""
-    with pytest.raises(DefinitionError, match="not the address of a topic"):
+    with pytest.raises(DefinitionError, match="not a valid topic URL"):
         Source("orders", table="lake.orders", stream=stream, event_time="at")
 
 
